@@ -12,11 +12,10 @@ from quorum.replay.settings import Progress, Reached
 from quorum.runtime.interrupt import stopped_by_interrupt
 
 if TYPE_CHECKING:
-    from quorum.replay.run import RunningReplay
-    from quorum.reports.pages.results import Summary, Unlogged
+    from quorum.replay.run import RunningReplay, RunSummary
 
 
-def run_with_progress(run: RunningReplay) -> Summary | Unlogged:
+def run_with_progress(run: RunningReplay) -> RunSummary:
     """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
     with replay_progress() as on_progress, asking_progress(run.stop) as on_asked:
         return run.run(on_progress, on_asked)

@@ -29,7 +29,6 @@ from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures import no_trade
-from quorum.reports.measures.caveat import RefusedRunError, refuse_unconfirmed
 from quorum.reports.measures.caveats.settings import of_fractions, of_intervals, of_text_keys
 from quorum.reports.measures.caveats.voters import of_web_search
 from quorum.reports.measures.own_time import signal_facts
@@ -37,6 +36,7 @@ from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
+from quorum.runs.caveat import RefusedRunError, refuse_unconfirmed
 from quorum.runs.log import DecisionLog, NoLog, open_log
 from quorum.runs.replacing import new_run
 from quorum.runs.rundir import BOOK, LOG, RunDir
@@ -46,6 +46,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
+
+type RunSummary = Summary | Unlogged
+"""What a replay returns. Without a log, it has only a few figures."""
 
 
 class RunningReplay:
@@ -103,7 +106,7 @@ class RunningReplay:
 
     def run(
         self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None] = lambda _: None
-    ) -> Summary | Unlogged:
+    ) -> RunSummary:
         """Replay to the end, or until `stop`, write the run's folder, and add the run to the log of trials.
 
         Answers that are missing from the cassette are requested before the replay, and `on_asked` reports progress. An
@@ -130,7 +133,7 @@ class RunningReplay:
         record_trials([trial_of_run(self.book, summary)])
         return summary
 
-    def _check_trustworthy(self, summary: Summary | Unlogged, out: Path) -> None:
+    def _check_trustworthy(self, summary: RunSummary, out: Path) -> None:
         """Raise RefusedRunError if the run has a caveat that its book must confirm."""
         try:
             refuse_unconfirmed(self.book, () if summary.interrupted else summary.caveat_records)
@@ -162,7 +165,7 @@ class RunningReplay:
             facts["frame_caveats"] = self.settings.frame_caveats
         return facts
 
-    def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
+    def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> RunSummary:
         began = time.perf_counter()
         settings = self.settings
         source = self._source

@@ -10,8 +10,8 @@ from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.store.protocol import place_of
-from quorum.reports.measures.caveat import Caveat
 from quorum.runs.cassette import is_cassette
+from quorum.runs.caveat import Caveat
 from quorum.runs.log import LogMode, log_sha256_of
 from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S

@@ -16,7 +16,7 @@ from quorum.streams.supervisor.restart_loop import why_failed
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.event_search import Marks, SearchSpan
+    from quorum.runs.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
     from quorum.streams.ops.command_outcome import CommandOutcome

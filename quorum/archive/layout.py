@@ -121,8 +121,8 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
     ticks per hour; for a week or more of bars, rates or few texts per month). Existing files of the source with the
-    same keys are replaced, and others are kept; see `merging`. A folder gets all files or, on an error or interrupt,
-    none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
+    same keys are replaced, and others are kept; see `importers.merging`. A folder gets all files or, on an error or
+    interrupt, none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
     store = FolderStore(root) if isinstance(root, Path) else root
     parts = _partitions(kind, _sorted(kind, _conform(kind, table)), source_digest(source))

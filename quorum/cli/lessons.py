@@ -17,8 +17,8 @@ from quorum.cli.live_connection import running_desk
 from quorum.cli.log_search import log_of
 from quorum.cli.printing import print_table, say, tell
 from quorum.display.formats import day
+from quorum.projection.wording.describe import describe
 from quorum.replay.settings import BacktestOptions
-from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, read_cases, read_lessons, summary_of, win_rates
 from quorum.runs.rundir import open_run
 from quorum.runs.time_span import parse_span

@@ -138,7 +138,7 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
 
 
 def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
-    from quorum.reports.measures.answer_coverage import lacks_in_words
+    from quorum.runs.answer_coverage import lacks_in_words
 
     for each in (each for each in found if each.model in book.models):
         tell(*(f"warning: {lack}" for lack in lacks_in_words(book, each.model, each.lacking, each.questions)))

@@ -17,7 +17,6 @@ from quorum.files.overwriting import overwriting
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
-from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
 from quorum.research.alternatives import build_alternative, read_choosing, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints, paths_in
 from quorum.research.comparison import Sweep
@@ -28,6 +27,7 @@ from quorum.research.run import Run
 from quorum.research.scratch import kept_beside, scratch_folder
 from quorum.research.table import Naming
 from quorum.runs.atomic_folder import move_result
+from quorum.runs.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
 from quorum.runs.rundir import RUN_FILES, newest_run
 from quorum.runs.study import STUDY, STUDY_FILES, newest_study
 from quorum.runs.time_span import parse_span

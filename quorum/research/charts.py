@@ -10,8 +10,8 @@ import numpy as np
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.projection.candles import Curve, Shares, candle_of
+from quorum.projection.wording.describe import describe
 from quorum.reports import web
-from quorum.reports.explain.describe import describe
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.chart import MAX_POINTS, sampled_equity

@@ -7,7 +7,6 @@ from typing import Any
 
 from quorum.display.formats import parse_iso
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.caveat import Caveat, CaveatSentence
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, SweepOutcome, ranked, sweep_caveat_records
 from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
@@ -22,6 +21,7 @@ from quorum.research.experiments.summary import HOW_RANKED as CANNOT_WIN
 from quorum.research.out_of_sample import OutOfSample
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
+from quorum.runs.caveat import Caveat, CaveatSentence
 from quorum.schemas.errors import BookError
 
 _SETTINGS = attributes(setting=TEXT, a=TEXT, b=TEXT)

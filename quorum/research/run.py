@@ -19,7 +19,6 @@ from quorum.archive.parquet import read_parquet
 from quorum.lake.reading.source import open_source
 from quorum.ledger.money import add, multiply
 from quorum.market.frame import Ints
-from quorum.reports.measures.caveat import CaveatSentence
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.trading_days import TradingDays
@@ -46,6 +45,7 @@ from quorum.research.earnings.shares import earnings_of
 from quorum.research.sketch import Sketch
 from quorum.research.strategy_file import strategy_file
 from quorum.research.table import Daily, Displayed, Html, Metrics, Naming, Returns, Table
+from quorum.runs.caveat import CaveatSentence
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import TRIPS, RunDir
 from quorum.schemas.base import NS_PER_DAY, base_of

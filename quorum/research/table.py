@@ -14,7 +14,7 @@ from quorum.connectors.extras import not_installed
 from quorum.display.formats import NOTHING, price
 from quorum.display.output import visible
 from quorum.market.frame import Ints
-from quorum.reports.explain.evidence import shorten
+from quorum.projection.wording.evidence import shorten
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, arrow_table
 

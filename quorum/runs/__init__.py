@@ -1,1 +1,1 @@
-"""What a backtest or a study leaves on disk: its folder, log, inputs and label, and the answers of its models."""
+"""What a backtest or a study leaves on disk: its folder, log, inputs, label, caveats and models' answers."""

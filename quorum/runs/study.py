@@ -16,6 +16,8 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
 STUDY = "study.json"
+SCREENING_TOLERANCE = 1e-5
+"""Share of its equity by which a screened result may differ from that of the full engine, on any day."""
 _LUCK = "daily_returns.parquet", "chosen.json"
 _TABLES = "results.parquet", "row_returns.parquet"
 STUDY_FILES = {

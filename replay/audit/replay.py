@@ -25,12 +25,12 @@ from quorum.replay.audit.verdicts import AuditGateway, trusted_searches
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.answer_coverage import AnswerCoverage
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
+from quorum.runs.answer_coverage import AnswerCoverage
+from quorum.runs.caveat import Caveat
 from quorum.runs.label import without_label
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.runs.replay_inputs import Replayed, WarmUp

@@ -17,7 +17,7 @@ from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.log import JOURNAL, log_sha256_of
 from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import REPLAYED, RunDir

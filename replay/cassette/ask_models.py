@@ -42,7 +42,7 @@ from quorum.replay.cassette.batches import Batches
 from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of, servers_of, with_costs
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
-from quorum.reports.measures.answer_coverage import in_words
+from quorum.runs.answer_coverage import in_words
 from quorum.runs.cassette import CassetteWriter, RunMark, read_entries
 from quorum.runtime.allowance import NEEDS_CONSENT, THREE_WAYS, NoConsentError
 from quorum.schemas.base import NS_PER_MS, NS_PER_S

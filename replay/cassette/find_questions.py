@@ -36,7 +36,7 @@ from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
 from quorum.replay.point_in_time import Known
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.answer_coverage import lack_of
+from quorum.runs.answer_coverage import lack_of
 from quorum.runtime.allowance import COMMAND, THREE_WAYS, NoConsentError
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, is_answer
-from quorum.reports.measures.answer_coverage import AnswerCoverage, lack_of
+from quorum.runs.answer_coverage import AnswerCoverage, lack_of
 from quorum.runs.cassette import RunMark, read_entries
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.reports.explain.describe import describe
-from quorum.reports.pages.compare import shown
+from quorum.projection.wording.describe import describe
+from quorum.projection.wording.values import shown
 from quorum.schemas.base import Event
 from quorum.schemas.topics import EVENT_TYPES
 

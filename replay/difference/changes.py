@@ -16,7 +16,7 @@ from quorum.books.docstrings import setting_docs
 from quorum.books.hints import explained, setting_meant, with_unit
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
-from quorum.reports.measures.caveat import CONFIRMABLE
+from quorum.runs.caveat import CONFIRMABLE
 from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset

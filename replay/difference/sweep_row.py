@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book
 from quorum.replay.settings import BacktestOptions
-from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE
 from quorum.reports.pages.compare import Finished
 from quorum.runs.replay_inputs import local_places
+from quorum.runs.study import SCREENING_TOLERANCE
 from quorum.runs.swept_books import SweptBooks, SweptRow
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, DivergedError

@@ -9,10 +9,10 @@ from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book
 from quorum.replay.difference.comparison import RunComparison, compare_runs
 from quorum.replay.difference.rerun import sources_of
 from quorum.replay.settings import BacktestOptions
-from quorum.reports.measures.caveat import CONFIRMABLE
-from quorum.reports.measures.stored_caveats import frame_caveats
 from quorum.reports.pages.compare import Finished
+from quorum.runs.caveat import CONFIRMABLE
 from quorum.runs.rundir import SUMMARY
+from quorum.runs.stored_caveats import frame_caveats
 from quorum.schemas.errors import ArchiveError
 
 

@@ -55,7 +55,7 @@ from quorum.replay.exchange.state import (
 )
 from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
-from quorum.reports.measures.large_fills import MANY_TIMES
+from quorum.runs.caveat import MANY_TIMES
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (

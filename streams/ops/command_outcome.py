@@ -5,7 +5,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.reports.explain.reasons import because
+from quorum.projection.wording.reasons import because
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import (
     BookChangeRequested,

@@ -5,7 +5,7 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.state import seen
-from quorum.reports.explain.evidence import OrderReason
+from quorum.projection.wording.evidence import OrderReason
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted

@@ -12,7 +12,7 @@ import pytest
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import corrected
-from quorum.reports.explain.evidence import explain
+from quorum.projection.wording.evidence import explain
 from quorum.reports.explain.text import order_lines
 from quorum.runs.cassette import CassetteWriter
 from quorum.runs.rundir import RunDir

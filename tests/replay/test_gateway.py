@@ -17,7 +17,7 @@ from quorum.archive import layout as archive
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode

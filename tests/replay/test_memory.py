@@ -9,11 +9,11 @@ import pytest
 
 from quorum.cli.backtest import why_not
 from quorum.connectors.models.prompts import render
+from quorum.projection.wording.evidence import explain
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
 from quorum.replay.cassette.gateway import failed
 from quorum.replay.settings import Sources
-from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.runs.rundir import RunDir

@@ -16,10 +16,10 @@ from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
 from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
-from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.combinations import settings_of
 from quorum.research.experiments.shared_data import SharedData
+from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.cassette import read_cassette
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.voters import BudgetSettings, Caps

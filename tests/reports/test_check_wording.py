@@ -7,8 +7,8 @@ import pytest
 
 from quorum.agents.policy.rejections import Reason
 from quorum.agents.risk.checks import CHECKS, COUNTS
-from quorum.reports.explain.checks import describe_check, describe_rejection
-from quorum.reports.explain.reasons import because
+from quorum.projection.wording.checks import describe_check, describe_rejection
+from quorum.projection.wording.reasons import because
 from quorum.schemas.events.decisions import Checked, TradeRejected
 from tests.support.agents.backtested.runs import event
 

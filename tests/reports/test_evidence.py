@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.explain.evidence import EventTrail, explain, shorten
+from quorum.projection.wording.evidence import EventTrail, explain, shorten
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError

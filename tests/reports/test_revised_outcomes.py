@@ -10,13 +10,13 @@ from quorum.api.predictions.scores import ScoreFilter, columns_of, score_models
 from quorum.lake.sql.database import run_database
 from quorum.lake.sql.named_queries import QUERIES
 from quorum.reports.dataset import read_examples
-from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.text import verdict_lines
 from quorum.reports.explain.verdict import why_verdict
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
+from quorum.runs.event_search import RunFinder
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import encode_lines

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.pages.tear_sheet import read_tear_sheet
+from quorum.runs.caveat import Caveat
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
 

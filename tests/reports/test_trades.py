@@ -105,7 +105,7 @@ def test_round_trips_csv_gives_a_net_result_only_to_closed_trips(tmp_path: Path)
 
 
 def test_a_reason_in_round_trips_csv_is_never_a_formula(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.reports.explain.evidence.OrderReason.why", lambda *_: "\t=1+\n1")
+    monkeypatch.setattr("quorum.projection.wording.evidence.OrderReason.why", lambda *_: "\t=1+\n1")
     session = Session(tmp_path)
     session.trade("buy", "1", "100")
     session.read()

@@ -15,7 +15,7 @@ from quorum.api.work.drafts import BookDraft, Planner
 from quorum.api.work.workspace import Workspace
 from quorum.replay.difference.changes import WhatIfChange
 from quorum.replay.difference.whatif import replay_changed
-from quorum.reports.measures.caveat import CONFIRMABLE
+from quorum.runs.caveat import CONFIRMABLE
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.ledger.money import CONTEXT
 from quorum.projection.timeline.timeline import Timeline
 from quorum.projection.timeline.valuation import decoded_book
-from quorum.reports.explain.evidence import LINKS, OrderReason
+from quorum.projection.wording.evidence import LINKS, OrderReason
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_items
 from quorum.schemas.base import Event

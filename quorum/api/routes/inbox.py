@@ -14,8 +14,8 @@ from quorum.api.route_helpers import Json, Served, returns
 from quorum.api.served_books import ServedBooks
 from quorum.market.calendar import Clock, clocks
 from quorum.projection.timeline.timeline import Timeline
+from quorum.projection.wording.describe import describe
 from quorum.reports.explain.causes import DescribedEvent
-from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import TradeRequested

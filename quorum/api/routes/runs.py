@@ -13,9 +13,10 @@ from quorum.api.differing_settings import DifferingSettings, differing_settings
 from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.market.frame import Floats, Ints
+from quorum.projection.wording.values import shown
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import SHOWN_METRICS
-from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, shown, unanswered
+from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
 from quorum.runs.rundir import RunDir
 from quorum.runs.study import Study
 from quorum.schemas.base import NS_PER_S

@@ -16,7 +16,7 @@ from quorum.api.trading.views import (
 from quorum.ledger.money import ZERO, exact, to_cent
 from quorum.projection.state import BookState, InstrumentStatus
 from quorum.projection.timeline.timeline import Timeline
-from quorum.reports.explain.checks import describe_rejection
+from quorum.projection.wording.checks import describe_rejection
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.control import TradeRequested

@@ -10,8 +10,8 @@ from quorum.cli.ask.standing import Standing
 from quorum.connectors.models.http_errors import NO_CONNECTION
 from quorum.connectors.models.provider import TOO_LONG
 from quorum.replay.cassette.recorded import Verdict
-from quorum.reports.measures.answer_coverage import in_words
 from quorum.reports.pages.opinions import AllowedPosition, ModelOpinion, ShownStory, SymbolOpinion
+from quorum.runs.answer_coverage import in_words
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.parts import FigurePart

@@ -137,7 +137,7 @@ def replay(
         from quorum.books.files import build_book, cassette_of, read_settings, run_folder
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import BacktestOptions
-        from quorum.reports.measures.caveat import with_allowed
+        from quorum.runs.caveat import with_allowed
         from quorum.runs.replacing import check_replaceable
 
         span = parse_span(start, end)

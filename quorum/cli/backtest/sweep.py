@@ -82,10 +82,10 @@ def sweep(
         from quorum.books.files import build_book, read_settings, written_settings
         from quorum.cli.model_spending import confirm_recording
         from quorum.replay.settings import Sources
-        from quorum.reports.measures.caveat import with_allowed
         from quorum.research.experiments.combinations import settings_of
         from quorum.research.experiments.sweep_questions import asking_books
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
+        from quorum.runs.caveat import with_allowed
         from quorum.runs.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
         from quorum.schemas.book.idle import in_sweep
 

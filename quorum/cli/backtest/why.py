@@ -17,7 +17,7 @@ from quorum.schemas.errors import ArchiveError, DivergedError
 if TYPE_CHECKING:
     import msgspec
 
-    from quorum.reports.explain.event_search import Finder
+    from quorum.runs.event_search import Finder
 
 _LIKE_AN_ID = re.compile(r"(?=.*\d)[0-9a-f]{4,}")
 _TARGET = typer.Argument(
@@ -99,7 +99,7 @@ def _explain_id(
     ctx: typer.Context, prefix: str, place: Finder, archives: list[Path | str], run: Path | None, as_json: bool
 ) -> None:
     """Explain the order or the verdict with this id. Only a run has what explains an order."""
-    from quorum.reports.explain.evidence import explain
+    from quorum.projection.wording.evidence import explain
     from quorum.reports.explain.text import order_lines, verdict_lines
     from quorum.reports.explain.verdict import order_or_verdict, why_verdict
     from quorum.runs.rundir import open_run
@@ -132,8 +132,8 @@ def _place(
 ) -> tuple[Finder, list[Path | str]]:
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
-    from quorum.reports.explain.event_search import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
     from quorum.runs.cassette import is_cassette
+    from quorum.runs.event_search import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
     from quorum.runs.replay_inputs import local_archives
     from quorum.runs.rundir import open_run
 

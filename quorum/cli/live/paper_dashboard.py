@@ -23,8 +23,8 @@ from quorum.display.formats import moment
 from quorum.display.output import printable
 from quorum.projection.state import BookState
 from quorum.projection.timeline.timeline import Timeline
+from quorum.projection.wording.describe import describe
 from quorum.reports.explain.causes import time_of
-from quorum.reports.explain.describe import describe
 from quorum.reports.explain.why_not import Obstacle, Stage, why_not
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BacklogFound

@@ -7,7 +7,7 @@ import msgspec
 
 from quorum.connectors.models.prompts import render
 from quorum.projection.timeline.timeline import Timeline, log_order
-from quorum.reports.explain.describe import describe
+from quorum.projection.wording.describe import describe
 from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import BREAKERS

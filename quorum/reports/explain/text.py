@@ -8,8 +8,8 @@ import msgspec
 from quorum.connectors.models.prompts import WITH_RESULTS
 from quorum.display.formats import in_full, moment, span
 from quorum.ledger.money import FINEST_TICK
-from quorum.reports.explain.checks import describe_check
-from quorum.reports.explain.describe import (
+from quorum.projection.wording.checks import describe_check
+from quorum.projection.wording.describe import (
     describe,
     describe_neighbour,
     describe_route,
@@ -18,7 +18,7 @@ from quorum.reports.explain.describe import (
     describe_weights,
     one_line,
 )
-from quorum.reports.explain.evidence import Answer, OrderEvidence, Signal
+from quorum.projection.wording.evidence import Answer, OrderEvidence, Signal
 from quorum.reports.explain.verdict import Cited, ExplainedCall, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.targets import TargetsStated

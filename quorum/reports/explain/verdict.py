@@ -19,8 +19,8 @@ from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.models.prompt_lines import earlier_wordings
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
-from quorum.reports.explain.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
-from quorum.reports.explain.evidence import Answer, Signal
+from quorum.projection.wording.evidence import Answer, Signal
+from quorum.runs.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError

@@ -18,8 +18,8 @@ from quorum.market.calendar import calendar_of
 from quorum.projection.state import BookState, InstrumentStatus
 from quorum.projection.timeline.timeline import Timeline
 from quorum.projection.timeline.valuation import decoded_book
-from quorum.reports.explain.checks import checks_of, findings, is_remainder
-from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
+from quorum.projection.wording.checks import checks_of, findings, is_remainder
+from quorum.projection.wording.describe import describe, describe_neighbour, setting_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged

@@ -6,9 +6,9 @@ Most of that is ordinary, and becomes a note. What is likely to make the result 
 from collections.abc import Iterator, Mapping, Sequence
 
 from quorum.display.formats import number
-from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.trades import RoundTripBuilder
+from quorum.runs.caveat import Caveat, Remedy
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.costs import Fees
 

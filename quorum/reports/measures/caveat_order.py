@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from quorum.reports.measures.caveat import CONFIRMABLE, Caveat
+from quorum.runs.caveat import CONFIRMABLE, Caveat
 
 GRAVE = {
     *CONFIRMABLE,

@@ -14,7 +14,7 @@ import msgspec
 from quorum.agents.policy.sizing import SCALINGS
 from quorum.agents.state.consensus import takes_side
 from quorum.ledger.money import plain, quantize
-from quorum.reports.explain.reasons import is_limit
+from quorum.projection.wording.reasons import is_limit
 from quorum.reports.measures.calibration import Calibration
 from quorum.reports.spool import Column
 from quorum.runs.log import JOURNAL

@@ -10,7 +10,7 @@ from quorum.agents.policy.rejections import When, proposed_again
 from quorum.display.formats import day, iso, parse_iso
 from quorum.projection.handlers import handlers_of
 from quorum.projection.projection import Projection
-from quorum.reports.explain.reasons import because
+from quorum.projection.wording.reasons import because
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.accounting import PositionChanged

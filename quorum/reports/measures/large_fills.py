@@ -3,11 +3,9 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorum.reports.measures.caveat import Caveat, Remedy, first_values
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.caveat import MANY_TIMES, Caveat, Remedy, first_values
 
-MANY_TIMES = 5
-"""Multiple of a bar's volume that no market would have filled at that bar's prices."""
 RARE_SHARE = 0.05
 """Share of the fills up to which large ones do not shape a result. Real minute bars always have a few thin ones."""
 _IN_PARTS = Remedy("set {setting} to fill them in parts", "venue.max_volume_pct")

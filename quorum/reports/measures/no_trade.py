@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from quorum.archive.reader.archive import Archive
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
-from quorum.reports.explain.describe import setting_of
+from quorum.projection.wording.describe import setting_of
 from quorum.reports.measures.decisions import ABSTAINED, QuestionRecord
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import NS_PER_S

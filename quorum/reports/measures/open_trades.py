@@ -5,8 +5,8 @@ from math import fsum
 from typing import NamedTuple
 
 from quorum.display import formats
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.trades import RoundTripBuilder
+from quorum.runs.caveat import Caveat
 from quorum.runs.rundir import Prices
 from quorum.schemas.book.book import Book
 

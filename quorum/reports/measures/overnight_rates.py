@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from quorum.display.formats import number
-from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.caveat import Caveat, Remedy
 from quorum.schemas.book.book import Book
 
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorum.display.formats import number
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.metrics import PESSIMISTIC
+from quorum.runs.caveat import Caveat
 from quorum.schemas.book.book import Book
 
 DOUBTFUL_SHARE = 0.25

@@ -7,9 +7,9 @@ from typing import Any
 
 from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
 from quorum.agents.policy.sizing import SCALINGS
-from quorum.reports.explain.describe import setting_of
-from quorum.reports.explain.reasons import because
-from quorum.reports.measures.caveat import Caveat, Remedy, first_values
+from quorum.projection.wording.describe import setting_of
+from quorum.projection.wording.reasons import because
+from quorum.runs.caveat import Caveat, Remedy, first_values
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.risk import NUMERIC_LIMITS

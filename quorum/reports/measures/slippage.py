@@ -5,7 +5,7 @@ from decimal import Decimal
 
 from quorum.display import formats
 from quorum.ledger.money import ZERO, exact
-from quorum.reports.measures.caveat import Caveat
+from quorum.runs.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 

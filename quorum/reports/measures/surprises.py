@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf, sqrt
 
 from quorum.agents.policy.sizing import MAX_LEVERAGE
-from quorum.reports.measures.caveat import Caveat
+from quorum.runs.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.weights import WeightsWanted

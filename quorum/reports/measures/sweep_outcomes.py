@@ -9,9 +9,9 @@ import numpy as np
 
 from quorum.projection.handlers import handlers_of
 from quorum.reports.league.samples import Sample
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.pessimistic import pessimistic_caveat
+from quorum.runs.caveat import Caveat
 from quorum.runs.trial_log import LoggedTrial
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -105,8 +105,6 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
 HOW_RANKED = "Ranked by end equity; a run that stopped trading early, or never traded, ranks below all others."
 HOW_PROVED = "A row that is not proved was screened in floats; the full engine has repeated the others."
-SCREENING_TOLERANCE = 1e-5
-"""Share of its equity by which a screened result may differ from that of the full engine, on any day."""
 
 
 def ranked(outcomes: Iterable[SweepOutcome]) -> list[SweepOutcome]:

@@ -15,7 +15,7 @@ from typing import Any, get_args
 
 from quorum.ledger.money import CONTEXT
 from quorum.projection.handlers import handlers_of
-from quorum.reports.explain.evidence import LINKS, OrderReason
+from quorum.projection.wording.evidence import LINKS, OrderReason
 from quorum.reports.league.calls import Calls
 from quorum.reports.measures.decisions import Decisions
 from quorum.reports.measures.equity_marks import Marking

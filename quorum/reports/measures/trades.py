@@ -22,7 +22,7 @@ from quorum.ledger.position import OpenTrade
 from quorum.ledger.rates import Rates, currency_gain, unrealised_pnl
 from quorum.ledger.triggers import level_of
 from quorum.market.frame import Floats, Ints
-from quorum.reports.explain.evidence import OrderReason
+from quorum.projection.wording.evidence import OrderReason
 from quorum.reports.measures.slippage import Slippage
 from quorum.reports.spool import Column, Spool
 from quorum.runs.rundir import Prices

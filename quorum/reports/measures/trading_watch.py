@@ -10,7 +10,7 @@ from functools import partial
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.ledger.money import subtract
 from quorum.projection.handlers import handlers_of
-from quorum.reports.explain.reasons import because
+from quorum.projection.wording.reasons import because
 from quorum.reports.measures.halts import Halts
 from quorum.reports.measures.position_history import PositionHistory
 from quorum.reports.measures.shortfalls import Shortfalls

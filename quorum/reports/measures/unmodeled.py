@@ -18,11 +18,11 @@ from quorum.ledger.rates import MAX_RATE_AGE_NS, Rates
 from quorum.market.bars import LATE_BAR_S
 from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.market.frame import Floats, Ints
-from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.position_history import PositionHistory
 from quorum.reports.measures.price_jumps import Jump, SampledPrices
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.caveat import Caveat, Remedy
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.corporate_actions import CorporateActionApplied

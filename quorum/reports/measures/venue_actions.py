@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import msgspec
 
 from quorum.display.formats import moment
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import forced_by

@@ -13,7 +13,7 @@ from quorum.market.frame import Floats, Ints
 from quorum.market.periods import WEEK_S
 from quorum.projection.candles import Candles, Curve, Shares, candle_of
 from quorum.projection.timeframes import Timeframe
-from quorum.reports.explain.describe import describe
+from quorum.projection.wording.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.trades import PositionChange

@@ -11,20 +11,18 @@ from msgspec.structs import replace
 from quorum.agents.policy.setting_changes import differences
 from quorum.display.formats import parse_iso
 from quorum.ledger.money import CONTEXT
-from quorum.reports.explain.evidence import shorten
-from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.projection.wording.values import shown
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
+from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import SUMMARY, RunDir, open_run
 from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.code import Code
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
-VALUE_CHARS = 100
 _NO_CHOICES = ("archive", "replay.cassette", "on_unrecorded")
 """Where data and answers came from. Caveats say if the data differ, or if answers are missing."""
 
@@ -139,15 +137,6 @@ def _metric_pairs(a: Values, b: Values) -> list[MetricPair]:
     """Return the metrics of two runs side by side."""
     found = ((name, a.get(name), b.get(name)) for name in SHOWN_METRICS)
     return [MetricPair(name, x, y, None if x is None or y is None else round(y - x, 6)) for name, x, y in found]
-
-
-def shown(value: object) -> str:
-    """Return the value of a setting or a field as short text."""
-    if value in (None, ""):
-        return "not set"
-    if isinstance(value, dict) and tuple(value) == Code.__struct_fields__:
-        return f"{value['file']} ({value['sha256']!s:.8})"
-    return shorten(msgspec.json.encode(value).decode() if isinstance(value, dict | tuple) else str(value), VALUE_CHARS)
 
 
 def unanswered(run: Finished) -> Iterator[str]:

@@ -10,7 +10,6 @@ from quorum.market.frame import Floats
 from quorum.reports.league.entrants import Entrant, entrants_of
 from quorum.reports.league.table import League, league_of
 from quorum.reports.measures import assumptions
-from quorum.reports.measures.caveat import Caveat, Reader, marked
 from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.caveats.data import cold_start, of_lake, of_missed_rebalances, of_series
 from quorum.reports.measures.caveats.fills import of_exchange
@@ -33,7 +32,6 @@ from quorum.reports.measures.pessimistic import (
     pessimistic_return_pct,
 )
 from quorum.reports.measures.scorecard import calibrations
-from quorum.reports.measures.stored_caveats import as_record, frame_caveats
 from quorum.reports.measures.surprises import of_columns, of_percents
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
@@ -41,8 +39,10 @@ from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import assumed_payments, unmodeled
 from quorum.reports.measures.venue_actions import ActionsOfRun, Derivatives, corporate_actions, derivatives
+from quorum.runs.caveat import Caveat, Reader, marked
 from quorum.runs.log import JOURNAL, LogMode, NoLog
 from quorum.runs.rundir import Prices, RunDir
+from quorum.runs.stored_caveats import as_record, frame_caveats
 from quorum.runs.trial_log import LoggedTrial, trial_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book

@@ -9,7 +9,7 @@ import msgspec
 from quorum.agents.rollout.stages import incumbent_of, objection_to, successor_of, trials_of
 from quorum.agents.state.track_record import TrackRecord, accuracy_of
 from quorum.display.formats import moment
-from quorum.reports.explain.describe import STAGES, describe
+from quorum.projection.wording.describe import STAGES, describe
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage

@@ -25,9 +25,9 @@ from markupsafe import Markup, escape
 from quorum.display import formats
 from quorum.projection.candles import candle_of
 from quorum.projection.timeframes import Timeframe
+from quorum.projection.wording.describe import describe
+from quorum.projection.wording.evidence import EventTrail
 from quorum.reports import web
-from quorum.reports.explain.describe import describe
-from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.league.listing import list_calls
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands

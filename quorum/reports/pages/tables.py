@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from quorum.display.csv_writer import BATCH_ROWS, Number, write_rows
 from quorum.ledger.money import CONTEXT, plain
-from quorum.reports.explain.describe import one_line
+from quorum.projection.wording.describe import one_line
 from quorum.reports.measures.trades import Fill, RoundTrip, RoundTripBuilder
 from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_S

@@ -16,8 +16,6 @@ from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.projection.timeframes import Timeframe
 from quorum.reports.luck.significance import Finding
-from quorum.reports.measures.answer_coverage import AnswerCoverage
-from quorum.reports.measures.caveat import Reader
 from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
@@ -28,6 +26,8 @@ from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampl
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, Unlogged
+from quorum.runs.answer_coverage import AnswerCoverage
+from quorum.runs.caveat import Reader
 from quorum.runs.rundir import Prices, RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book

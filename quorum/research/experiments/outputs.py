@@ -13,7 +13,6 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.replay.process_pool import Pool
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import write_choice
 from quorum.reports.pages.figures import Line, LineKind
@@ -29,6 +28,7 @@ from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import winner
 from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, caveats_of, choice_of, summarize
 from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.caveat import Caveat
 from quorum.runs.study import STUDY_FILES, Study, StudyRow, check_study_folder, ending_of, publish_study
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError

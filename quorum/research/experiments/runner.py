@@ -20,8 +20,7 @@ from quorum.display.console import ProgressBar
 from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside
 from quorum.replay.process_pool import DIED, Pool
 from quorum.replay.settings import Sources
-from quorum.reports.measures.caveat import refuse_unconfirmed
-from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, SweepOutcome
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments import worker
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, PlannedRun, drawn
 from quorum.research.experiments.result_store import ResultStore
@@ -29,6 +28,8 @@ from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.experiments.sweep_questions import asks
 from quorum.research.experiments.worker import BacktestJob, cassette_history, code_digest, data_digest, failure
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
+from quorum.runs.caveat import refuse_unconfirmed
+from quorum.runs.study import SCREENING_TOLERANCE
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 

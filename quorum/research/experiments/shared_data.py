@@ -18,7 +18,6 @@ from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.settings import Sources
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.caveat import marked
 from quorum.reports.measures.caveats.voters import of_fallback, of_trained, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import curve_of
@@ -35,6 +34,7 @@ from quorum.reports.measures.venue_actions import unfunded
 from quorum.research.experiments.sweep_log import SweepLog
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.screen import Screen
+from quorum.runs.caveat import marked
 from quorum.runs.rundir import Prices
 from quorum.runs.trial_log import trial_of
 from quorum.runtime.garbage_collection import gc_paused

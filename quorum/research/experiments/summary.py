@@ -15,7 +15,6 @@ from quorum.display.formats import day, number, parse_iso, percent
 from quorum.market.frame import Floats
 from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.caveats.settings import of_intervals
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, sweep_caveat_records
 from quorum.reports.measures.trading_days import returns_per_year
@@ -26,6 +25,7 @@ from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.plan import Window, drawn
 from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import CombinedScore, Metrics, chained, mean_of, winner
+from quorum.runs.caveat import Caveat, Remedy
 from quorum.schemas.base import NS_PER_DAY
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."

@@ -7,12 +7,12 @@ import numpy as np
 
 from quorum.agents.goals.sizer import largest_size
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints, Published
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.surprises import of_leverage
 from quorum.research.frames.bars import ImportedBars
 from quorum.research.frames.cells import Cells
 from quorum.research.frames.foresight import Foresight
 from quorum.research.frames.placement import Placement
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument_names import Names

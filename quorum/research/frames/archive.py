@@ -17,7 +17,6 @@ from quorum.importers.files.series import with_ids
 from quorum.importers.files.settings import check_key
 from quorum.importers.files.symbols import SYMBOL
 from quorum.market.frame import EVERY_INSTRUMENT, Published
-from quorum.reports.measures.caveat import Caveat
 from quorum.research.books import BookLike
 from quorum.research.frames.alignment import BarTimes
 from quorum.research.frames.bars import folder_for, imported, new_archive
@@ -25,6 +24,7 @@ from quorum.research.frames.cells import UNTRADED, CellReader, Cells
 from quorum.research.frames.dependence import columns_read
 from quorum.research.frames.tables import bar_table, column_labels, fields_of, is_pandas
 from quorum.research.table import Naming
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument_names import Names

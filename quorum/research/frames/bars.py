@@ -27,10 +27,10 @@ from quorum.importers.files.run import import_alone, read_batches
 from quorum.importers.files.settings import ImportSettings, check_options
 from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
-from quorum.reports.measures.caveat import Caveat
 from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.frames.tables import Labels
 from quorum.research.scratch import scratch_folder
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

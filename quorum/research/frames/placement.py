@@ -9,10 +9,10 @@ import numpy as np
 
 from quorum.archive.column_checks import Mask
 from quorum.market.frame import Ints
-from quorum.reports.measures.caveat import Caveat
 from quorum.research.frames.bars import ImportedBars
 from quorum.research.frames.cells import Cells
 from quorum.research.frames.tables import Labels
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.periods import KnownAt, look_like_ends, period_ends, spacing, start_months

@@ -9,10 +9,11 @@ from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.display.formats import iso
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.halts import IDLE_SHARE, Stop
-from quorum.reports.measures.large_fills import MANY_TIMES, RARE_SHARE
+from quorum.reports.measures.large_fills import RARE_SHARE
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.debts import Debts
 from quorum.research.screening.market import ScreenedBars
+from quorum.runs.caveat import MANY_TIMES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument

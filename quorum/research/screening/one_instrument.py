@@ -17,12 +17,12 @@ from quorum.ledger.money import PRICE_DIGITS
 from quorum.ledger.position import sign
 from quorum.market.frame import Floats, Ints
 from quorum.replay.exchange.costs import usual_overrun_pct
-from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.answers import ScreenedAnswers
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
+from quorum.runs.caveat import MANY_TIMES
 from quorum.schemas.book.book import Book
 from quorum.series.define import Want
 

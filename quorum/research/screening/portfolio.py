@@ -11,12 +11,12 @@ from numpy.typing import NDArray
 
 from quorum.agents.policy.rejections import retry_bars
 from quorum.market.frame import Floats
-from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.research.screening.targets import Targets
+from quorum.runs.caveat import MANY_TIMES
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 

@@ -3,18 +3,22 @@
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
+from logging import getLogger
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.schemas.base import Event
 from quorum.series.define import Definition
+from quorum.series.graph import Graph
 from quorum.series.streaming import Bars
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.loading import Load, load_file, load_strategy
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.risk_file import RiskFile, Watched
 from quorum.strategies.host.strategy import Journal, SavedStrategy, StrategyHost
+
+log = getLogger("quorum.strategy")
 
 
 class CodeHost:
@@ -88,6 +92,7 @@ class CodeHost:
             strategy, watched = unpack(data, tuple[SavedStrategy | None, Watched | None])
             if self.strategy and strategy:
                 self.strategy.restore(strategy)
+                _warn_of_lost_state(self._file, self.strategy.inputs.graph, strategy)
                 self.due = self.strategy.inputs.moments.due
         if self.risk_file and watched:
             self.risk_file.state = watched
@@ -106,3 +111,20 @@ class CodeHost:
         if host.risk_file and self.risk_file:
             host.risk_file.continue_from(self.risk_file)
         return host
+
+
+def _warn_of_lost_state(file: str, graph: Graph, saved: SavedStrategy) -> None:
+    """Warn of the indicators that an unchanged strategy does not find in its own snapshot.
+
+    An indicator that the strategy imports from another of the user's modules is stored under that module's name and its
+    own. The book does not record that module, so it may have been moved since the snapshot.
+    """
+    saved_keys = {key for instrument in saved.inputs.instruments.values() for key in instrument.values}
+    lost = [node.name for key, node in zip(graph.keys, graph.nodes, strict=True) if key not in saved_keys]
+    if saved_keys and lost:
+        log.warning(
+            "%s: these indicators have no saved state and warm up again, probably because their code was moved or"
+            " renamed: %s",
+            file,
+            ", ".join(dict.fromkeys(lost)),
+        )

@@ -44,7 +44,7 @@ from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.event_search import Marks, SearchSpan
+    from quorum.runs.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
     from quorum.streams.workers.desk.book_runner import BookRunner

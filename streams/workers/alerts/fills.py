@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from quorum.display import formats
 from quorum.projection.state import MONEY_WORDS, Money, kind_of_money
-from quorum.reports.explain.evidence import OrderReason
+from quorum.projection.wording.evidence import OrderReason
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import change_refusal
 from quorum.agents.running import outstanding_in
-from quorum.reports.explain.describe import describe
+from quorum.projection.wording.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.errors import BookError

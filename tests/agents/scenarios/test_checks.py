@@ -12,7 +12,7 @@ from quorum.agents.policy.rejections import proposed_again
 from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.agents.risk.limits import limits_of
 from quorum.ledger.margin import MarkedPosition, cushion
-from quorum.reports.explain.describe import describe
+from quorum.projection.wording.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.rollout.stages import successor_of
 from quorum.agents.running import RunningBook
 from quorum.agents.state.track_record import TrackRecord, TrialOutcome, margin_of, objection
-from quorum.reports.explain.describe import describe
+from quorum.projection.wording.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book

@@ -15,10 +15,10 @@ import yaml
 from quorum.books.model_option import model_named
 from quorum.projection.timeline.run_loader import read_timeline
 from quorum.reports.explain.causes import chain_of
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.arena.contest import Contest
 from quorum.research.arena.entrants import ArenaOptions, field_of
+from quorum.runs.caveat import Caveat
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY

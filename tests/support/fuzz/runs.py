@@ -13,17 +13,17 @@ from typing import Literal, NamedTuple
 
 from quorum.books.files import load_book
 from quorum.lake.sql.database import run_database
+from quorum.projection.wording.evidence import explain
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.dataset import read_examples
-from quorum.reports.explain.event_search import RunFinder
-from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.verdict import order_or_verdict, why_verdict
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
+from quorum.runs.event_search import RunFinder
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError

@@ -14,7 +14,7 @@ from quorum.market.frame import BAR, QUOTE, TRADE, Floats
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.log import FileLog
 from quorum.runs.rundir import BOOK
 from quorum.schemas.book.book import Book

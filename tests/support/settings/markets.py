@@ -5,7 +5,7 @@ from contextlib import suppress
 from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.reports.measures.assumptions import notes
-from quorum.reports.measures.caveat import Caveat, marked
+from quorum.runs.caveat import Caveat, marked
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookPaused

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorum.display import formats
-from quorum.reports.measures.caveat import Caveat, Remedy
+from quorum.runs.caveat import Caveat, Remedy
 from quorum.schemas.book.book import Book
 from quorum.strategies.library import FOLLOWERS, built_in_name
 

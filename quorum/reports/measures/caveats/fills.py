@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from quorum.display import formats
-from quorum.reports.measures.caveat import Caveat, Remedy, first_values
+from quorum.runs.caveat import Caveat, Remedy, first_values
 from quorum.schemas.book.book import Book
 
 _OBSTACLES = {

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from quorum.display import formats
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.caveats.fills import of_execution
 from quorum.reports.measures.caveats.voters import of_trained, of_web_search
 from quorum.reports.measures.decisions import QuestionRecord
@@ -12,6 +11,7 @@ from quorum.reports.measures.no_trade import why_untraded
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.venue_actions import forced_closes, unfunded
+from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from quorum.display import formats
-from quorum.reports.measures.answer_coverage import AnswerCoverage, in_words, lacks_in_words
-from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.decisions import ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.no_trade import READS_PRICES
+from quorum.runs.answer_coverage import AnswerCoverage, in_words, lacks_in_words
+from quorum.runs.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.web_search import web_searches
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, get_args
 import msgspec
 
 from quorum.display.formats import price
-from quorum.reports.explain.describe import describe_distance, describe_vote, one_line
+from quorum.projection.wording.describe import describe_distance, describe_vote, one_line
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event

@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.reports.measures.caveat import Caveat
+from quorum.runs.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import FigurePart, ValuePart
 from quorum.schemas.events.verdicts import NOTHING, PromptPart, TextPart, VerdictRequested

@@ -1,7 +1,7 @@
 """Puts a risk check's reason, limit and measured value into words. Every page and command takes them from here."""
 
 from quorum.display.formats import in_full
-from quorum.reports.explain.reasons import FACTS, because, open_breaker
+from quorum.projection.wording.reasons import FACTS, because, open_breaker
 from quorum.schemas.events.decisions import Checked, TradeRejected
 
 _WITHOUT_LIMIT = {"no exchange rate": "{} has no recent price", "declined": "by {}", "withdrawn": "by {}"}

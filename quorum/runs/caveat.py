@@ -28,6 +28,8 @@ CONFIRMABLE = {
     "offset_bars": "Volatility and Sharpe ratio may be distorted by bars that end on different days.",
 }
 """The codes that refuse a run, each with what a user states by confirming it."""
+MANY_TIMES = 5
+"""Multiple of a bar's volume that no market would have filled at that bar's prices."""
 _OF_INSTRUMENT = "instruments."
 
 

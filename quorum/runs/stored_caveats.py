@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from quorum.reports.measures.caveat import Caveat
+from quorum.runs.caveat import Caveat
 
 _CODE_OF_PHRASE = {
     "Partial: ": "partial",

@@ -11,7 +11,7 @@ from quorum.agents.consensus.tally import NOT_NEEDED
 from quorum.agents.state.consensus import takes_side
 from quorum.agents.state.track_record import accuracy_of
 from quorum.display.formats import moment, number, percent, price, signed, span
-from quorum.reports.explain.checks import describe_rejection
+from quorum.projection.wording.checks import describe_rejection
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured

@@ -25,7 +25,7 @@ from benchmarks.live import cpu_seconds
 from quorum.schemas.base import NS_PER_S
 from tests.support.api.prices import daily_csv
 from tests.support.browser.browsing import card, chromium, new_page
-from tests.support.embedded.rig import BOOK, running
+from tests.support.streams.transports.embedded.rig import BOOK, running
 
 RUNS = 1_000
 ROUNDS = 9

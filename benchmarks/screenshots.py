@@ -44,9 +44,9 @@ from tests.support.browser.live import BOOK, request_trade, tick, tweet
 from tests.support.cli.league_folder import Voter, league_folder
 from tests.support.cli.mornings import DailyBar
 from tests.support.cli.synthetic_run import synthetic_run
-from tests.support.embedded.rig import Rig, running
 from tests.support.integration.served import serving_live
 from tests.support.realdata import BARS, REAL_DATA
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
 LEAN = REAL_DATA / "lean/equity/usa"

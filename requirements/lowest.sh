@@ -14,5 +14,6 @@ rm -rf quorum_trading.egg-info # left by the build, it would hide the installed 
 
 # Old releases use what their own dependencies have since deprecated.
 $venv/bin/python -m pytest -q -W ignore::DeprecationWarning -m 'not nightly' "$@" \
-    tests/connectors tests/archive/backfill tests/crosscheck/test_stock_downloads.py tests/integration/test_stack.py
+    tests/connectors tests/files tests/importers/downloads tests/runtime/test_environment.py tests/user_code \
+    tests/crosscheck/test_stock_downloads.py tests/integration/test_stack.py
 QUORUM_TIER=quick $venv/bin/python -m pytest -q -W ignore::DeprecationWarning --ignore tests/browser "$@"

@@ -29,7 +29,7 @@ from tests.support.tiers import sized
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("ci", UNTIMED, derandomize=True, database=None, max_examples=sized(40, nightly=100))
 settings.register_profile("deep", UNTIMED, max_examples=5_000)
-pytest.register_assert_rewrite("tests.support.reports.timeline.truth")
+pytest.register_assert_rewrite("tests.support.projection.timeline.truth")
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if settings().derandomize:
     # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.

@@ -30,7 +30,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
 from tests.support.api.serving import serving
-from tests.support.reports.timeline.truth import assert_equal, daily_profit
+from tests.support.projection.timeline.truth import assert_equal, daily_profit
 
 
 def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:

@@ -13,7 +13,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import serving
-from tests.support.embedded.rig import running
+from tests.support.streams.transports.embedded.rig import running
 
 FOLDERS = "runs/demo", "out/demo/run", "out/x/demo", "runs/run", "runs/a b", "runs/a-b", "runs/苹果", "runs/测试"
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import serving
-from tests.support.embedded.rig import running
 from tests.support.patience import wait_for
+from tests.support.streams.transports.embedded.rig import running
 
 pytestmark = pytest.mark.slow
 LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}

@@ -23,8 +23,8 @@ from quorum.schemas.events.control import TradeRequested
 from tests.support.agents.builders import make_book
 from tests.support.api.serving import serving
 from tests.support.cli.commands import quorum, refusal
-from tests.support.embedded.rig import running
 from tests.support.patience import PATIENCE_S
+from tests.support.streams.transports.embedded.rig import running
 
 
 @pytest.fixture(autouse=True)

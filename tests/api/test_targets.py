@@ -20,8 +20,8 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.targets import TargetsStated
 from tests.support.api.serving import Server, serving
 from tests.support.api.targets import BLOCKS, BOOK, COIN, URL
-from tests.support.embedded.rig import Rig, running
 from tests.support.patience import wait_for
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 pytestmark = pytest.mark.slow
 

@@ -22,9 +22,9 @@ from tests.support.api.serve_process import log_in, quorum_serve
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import assert_accessible, card, let_commands_wait, press, visit
 from tests.support.cli.commands import EXAMPLES, quorum
-from tests.support.embedded.paper import await_entries, entries, paper, try_to_buy, write_manual_book
-from tests.support.embedded.rig import Rig, running
 from tests.support.patience import wait_for
+from tests.support.streams.transports.embedded.paper import await_entries, entries, paper, try_to_buy, write_manual_book
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 
 @pytest.fixture(autouse=True)

@@ -21,9 +21,15 @@ from tests.support.api.serve_process import log_in
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import PHONE, card, let_commands_wait, press, visit
 from tests.support.cli.commands import quorum
-from tests.support.embedded.paper import arguments, await_entries, entries, try_to_buy, write_manual_book
-from tests.support.embedded.rig import BOOK, Rig, running
 from tests.support.patience import wait_for
+from tests.support.streams.transports.embedded.paper import (
+    arguments,
+    await_entries,
+    entries,
+    try_to_buy,
+    write_manual_book,
+)
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 COINS = "BTC/USDT@testvenue", "ETH/USDT@testvenue"
 LIMITS = {"max_order_notional": 100, "max_position_notional": 100, "max_orders_per_day": 20, "max_daily_loss": 10}

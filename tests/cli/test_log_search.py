@@ -24,7 +24,7 @@ from quorum.streams.hosting.book_conflicts import remember_kafka
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from tests.support.api.serving import serving
 from tests.support.cli.commands import ROOT, CommandResult, quorum, refusal
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 NAME = BOOK.name
 KILL = "control", "kill", NAME, "--yes", "--wait", "0"

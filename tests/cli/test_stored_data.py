@@ -16,7 +16,7 @@ from tests.support.cli import writers
 from tests.support.cli.commands import ROOT, quorum, refusal
 from tests.support.cli.mornings import mornings
 from tests.support.cli.writers import DATA, DAYS, OUTPUTS, PERIODS, PYTHON_CALLS, STORED, STORES, succeed
-from tests.support.embedded import rig
+from tests.support.streams.transports.embedded import rig
 
 PLACES = {"out", "into", "lake", "folder", "archive", "PLACE", "WHERE", "DIR", "FILE", "FOLDER"}
 """Names and placeholders of parameters that are paths although their type is text, because they may be buckets."""

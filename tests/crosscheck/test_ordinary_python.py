@@ -17,8 +17,8 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.host.loading import load_file, rule_in
 from tests.support.agents.backtested.runs import daily_book, days, replayed
 from tests.support.crosscheck.peers import MISSING_PEER
-from tests.support.embedded.killed import fills_across_kills
 from tests.support.simulation.hostile import frame_of
+from tests.support.streams.transports.embedded.killed import fills_across_kills
 
 pd, talib, linear_model, optimize = (
     pytest.importorskip(name, reason=MISSING_PEER)

@@ -18,8 +18,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.streams.ops.feed_history import history_ends, venue_histories
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.cli.commands import quorum
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.sources.services import Article, Services
-from tests.support.contracts.feeds import Listener
 
 pytest.importorskip("yfinance", reason="run `make crosscheck`")  # or the module below is only half loaded
 

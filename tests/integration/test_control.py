@@ -29,12 +29,12 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import BTC, bar, make_book
 from tests.support.cli.commands import CommandResult, quorum, refusal
-from tests.support.embedded.rig import running
 from tests.support.integration.control import entries
 from tests.support.integration.readings import only_order
 from tests.support.integration.threads import BOOK, PARTITION, deciding, patiently, sequencing
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.schemas.samples import full
+from tests.support.streams.transports.embedded.rig import running
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.progress import processed
 from tests.support.patience import PATIENCE_S
-from tests.support.reports.timeline.live_runs import filled
+from tests.support.projection.timeline.live_runs import filled
 from tests.support.simulation.harness import (
     with_changes,
 )

@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka import Consumer, Producer
 
 from quorum.streams.transports.kafka.settings import Kafka
-from tests.support.contracts.kafka import CHECKS, Cluster
+from tests.support.streams.transports.kafka.contract import CHECKS, Cluster
 
 pytestmark = pytest.mark.nightly
 

@@ -37,9 +37,9 @@ from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import BTC, TRADING_RULES
-from tests.support.embedded.rig import Rig
 from tests.support.patience import PATIENCE_S
 from tests.support.pinned import pinned
+from tests.support.streams.transports.embedded.rig import Rig
 
 VOTERS = ["vader", "finance", "trend"]
 BOOK = parse_book(

@@ -24,9 +24,9 @@ from tests.support.agents.builders import BTC, TRADING_RULES
 from tests.support.cli.commands import quorum as command
 from tests.support.cli.commands import refusal
 from tests.support.cli.markets import dates, import_bars
-from tests.support.embedded.rig import running
 from tests.support.settings.harness import book_with
 from tests.support.settings.occasions import OWN_RULE
+from tests.support.streams.transports.embedded.rig import running
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 

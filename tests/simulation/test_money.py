@@ -10,7 +10,7 @@ from quorum.projection.timeline.run_loader import add_events
 from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.streams.workers.paper.account import Offsets, Order, PaperBook
-from tests.support.reports.timeline.truth import assert_equal
+from tests.support.projection.timeline.truth import assert_equal
 from tests.support.simulation import harness
 from tests.support.simulation.accounts import MARKET
 from tests.support.simulation.checker import violations

@@ -26,10 +26,10 @@ from tests.support.agents.builders import BTC, make_book
 from tests.support.agents.scene import Scene, all_of
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
-from tests.support.embedded.rig import running
 from tests.support.replay.market import IDS, Market
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.live import LiveBook
+from tests.support.streams.transports.embedded.rig import running
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 HEAD = "from quorum import rule\nfrom quorum.indicators import across, series, sma\n"

@@ -27,8 +27,8 @@ SERVER_FOLDERS = {TESTS / name for name in SERVER_NAMES}
 """All their tests count as using a server, and so does any test that imports one of their fixtures."""
 MIXED_FILES = {
     TESTS / "cli" / "test_bucket.py",
-    TESTS / "cli" / "test_sql.py",
-    TESTS / "connectors" / "test_store.py",
+    TESTS / "cli" / "data" / "test_sql.py",
+    TESTS / "connectors" / "store" / "test_store.py",
     TESTS / "tutorials" / "test_tutorials.py",
 }
 """The other files with tests that use a server. A run with servers imports no more, and one without checks the list."""

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from tests.support.contracts.kafka import CHECKS, Cluster
+from tests.support.streams.transports.kafka.contract import CHECKS, Cluster
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.consumer import Consumer
 from tests.support.system.kafka.producer import Producer

@@ -21,9 +21,9 @@ from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.tape import Print
 from tests.support.agents.builders import make_book
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.venues.rig import Clock
 from tests.support.connectors.venues.simulation import simulation_of
-from tests.support.contracts.feeds import Listener
 
 HOURS = {"us": {"zone": "America/New_York", "sessions": ["09:30-16:00"]}}
 FRIDAY = int(datetime.fromisoformat("2024-03-01T20:59:30Z").timestamp()) * NS_PER_S

@@ -11,8 +11,8 @@ from quorum.importers.downloads.exchange_history import ExchangeMarket
 from quorum.importers.downloads.run import backfill
 from quorum.schemas.base import NS_PER_S
 from tests.support.agents.builders import make_book
-from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import START_S, FaultyVenue, VirtualTime, price
+from tests.support.importers.downloads.fetching import request_for
 
 
 def final(*ends: int) -> list[tuple[int, float]]:

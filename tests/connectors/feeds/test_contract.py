@@ -8,13 +8,13 @@ from functools import partial
 import pytest
 
 from tests.support.connectors.feeds.binance import binance, data
+from tests.support.connectors.feeds.contract import CHECKS, Check, FeedCase
 from tests.support.connectors.feeds.servers import (
     Coinbase,
     Kraken,
     Server,
     kraken_rows,
 )
-from tests.support.contracts.feeds import CHECKS, Check, FeedCase
 
 pytestmark = pytest.mark.slow
 

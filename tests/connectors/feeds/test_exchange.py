@@ -14,6 +14,7 @@ from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.support.connectors.feeds.binance import binance, data
+from tests.support.connectors.feeds.contract import QUIET_S, Listener
 from tests.support.connectors.feeds.servers import (
     Binance,
     CoinbaseQuotes,
@@ -22,7 +23,6 @@ from tests.support.connectors.feeds.servers import (
     Server,
     kraken_rows,
 )
-from tests.support.contracts.feeds import QUIET_S, Listener
 from tests.support.patience import PATIENCE_S
 
 

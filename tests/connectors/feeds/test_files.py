@@ -21,9 +21,9 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.streams.workers.feeds.file_feed import Files
-from tests.support.archive.importers.files import imported, rows, text_file
 from tests.support.connectors.feeds.recorded_texts import START_NS
 from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
+from tests.support.importers.files.files import imported, rows, text_file
 from tests.support.patience import PATIENCE_S
 
 KEYS = {"BTC": ("bitcoin",), "ETH": ("ethereum",)}

@@ -23,9 +23,9 @@ from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
 from tests.support.connectors.feeds.texts_told import RecordingSink
-from tests.support.contracts.feeds import Listener
 
 ES = "ES/USD@cme"
 MIN_S = 60

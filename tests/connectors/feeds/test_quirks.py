@@ -19,9 +19,9 @@ from quorum.importers.downloads.exchange_history import ExchangeMarket, connect
 from quorum.importers.downloads.run import backfill
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed, TradeTicked
-from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 from tests.support.connectors.feeds.texts_told import RecordingSink
+from tests.support.importers.downloads.fetching import request_for
 
 SYMBOL = "BTC/USDT:USDT"
 MIDNIGHT = 1_704_067_200_000

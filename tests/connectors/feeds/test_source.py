@@ -11,8 +11,8 @@ from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.agents.builders import make_book
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.sources.services import Article, Reply, Report, Services
-from tests.support.contracts.feeds import Listener
 
 
 @pytest.fixture

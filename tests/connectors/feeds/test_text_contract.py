@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from tests.support.connectors.feeds.contract import CHECKS, Check, FeedCase
 from tests.support.connectors.feeds.text_sources import CASES, TOKENS
-from tests.support.contracts.feeds import CHECKS, Check, FeedCase
 
 pytestmark = pytest.mark.slow
 

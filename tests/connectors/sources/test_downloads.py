@@ -12,10 +12,10 @@ from quorum.connectors.sources.service import STAND_IN, PacedSession
 from quorum.connectors.store.protocol import FolderStore
 from quorum.display.formats import parse_iso
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from tests.support.archive.backfill.fetching import listing
-from tests.support.archive.importers.files import rows
 from tests.support.cli.commands import quorum
 from tests.support.connectors.sources.services import KEYS, Article, Reply, Report, Services
+from tests.support.importers.downloads.fetching import listing
+from tests.support.importers.files.files import rows
 
 ALPACA, FINNHUB, GDELT = NEWS = ("news --source alpaca", "news --source finnhub", "news --source gdelt --name Acme")
 STATEMENTS = "statements --instrument ACME@file"

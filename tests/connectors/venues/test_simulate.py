@@ -26,9 +26,9 @@ from quorum.testkit.venue.faults import FAULTS
 from quorum.testkit.venue.server import HttpRequest, serve
 from quorum.testkit.venue.simulation import DIALECTS, Simulation
 from tests.support.architecture.tree import ROOT
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.venues.rig import Clock
 from tests.support.connectors.venues.simulation import simulation_of
-from tests.support.contracts.feeds import Listener
 
 PAGE = (ROOT / "docs/venues.md").read_text("utf-8")
 DEFAULT_URL = "http://127.0.0.1:8700"

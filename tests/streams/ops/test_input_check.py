@@ -22,7 +22,6 @@ from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_head
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.deletions import deletion_alert
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import BOOK, Rig, running
 from tests.support.lake.lakes import fill as fill_lake
 from tests.support.schemas.samples import sparse
 from tests.support.streams.lake_sessions import (
@@ -36,6 +35,7 @@ from tests.support.streams.lake_sessions import (
     succeed,
     topics_of,
 )
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 
 @pytest.fixture

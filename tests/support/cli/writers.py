@@ -12,12 +12,12 @@ from unittest.mock import patch
 
 import quorum as package
 from quorum.archive.layout import TOPIC_FOLDERS
-from tests.support.archive.importers.files import rows
 from tests.support.cli.commands import EXAMPLES, SESSION, quorum
 from tests.support.cli.markets import dates, import_bars, write_book
 from tests.support.connectors.sources.services import Article
-from tests.support.embedded import rig
+from tests.support.importers.files.files import rows
 from tests.support.lake.lakes import small_lake
+from tests.support.streams.transports.embedded import rig
 
 READS = {"--archive", "--verdicts", "--alerts", "--feeds", "--like", "--heads", "--validate", "--run", "--beside"}
 READS |= {"--log", "--prompt", "--labeled", "--data", "--missed-trades", "--warm-up"}
@@ -57,10 +57,10 @@ ONLY_APPENDS = {
 """Commands that add to a book's log, a lake or the trusted code, none of which has a way to change a record."""
 TESTED_APART = {
     "serve": ("runs --workspace", "tests/api/test_results.py"),
-    "models record": ("book --cassette", "tests/cli/test_record.py"),
+    "models record": ("book --cassette", "tests/cli/models/test_record.py"),
     "models register": ("trained --registry", "tests/research/learning/test_registry.py"),
     "models accept": ("book --registry", "tests/research/learning/test_registry.py"),
-    "models train data": ("--out runs", "tests/research/learning/test_data.py"),
+    "models train data": ("--out runs", "tests/research/learning/data/test_data.py"),
     "models train lora": ("--out --registry", "tests/training/test_lora.py"),
     "models train quantize": ("model --out", "tests/training/test_lora.py"),
     "models train evaluate": ("model", "tests/training/test_lora.py"),

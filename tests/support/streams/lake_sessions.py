@@ -20,7 +20,7 @@ from quorum.streams.transports.embedded.segment_writer import write_segment
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import BOOK, Rig
+from tests.support.streams.transports.embedded.rig import BOOK, Rig
 
 Topics = dict[str, list[Any]]
 NAME = BOOK.name

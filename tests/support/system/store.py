@@ -1,4 +1,4 @@
-"""An object store in memory. It passes the tests of the real stores in tests/connectors/test_store.py."""
+"""An object store in memory. It passes the tests of the real stores in tests/connectors/store/test_store.py."""
 
 from collections.abc import Callable, Iterator
 from zlib import crc32

@@ -27,9 +27,9 @@ from tests.support.cli.own_voters import REPLAY, TEST, _in_an_empty_folder, succ
 from tests.support.connectors.models.agent.rig import book_of
 from tests.support.connectors.models.asking import AT, question
 from tests.support.connectors.models.scripted_model import Scripted
-from tests.support.embedded.rig import running
 from tests.support.patience import wait_for
 from tests.support.replay.cassettes import bars
+from tests.support.streams.transports.embedded.rig import running
 
 pytestmark = pytest.mark.slow
 AGENT = """

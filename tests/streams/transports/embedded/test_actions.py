@@ -18,7 +18,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.workers.feeds.corporate_action_feed import ActionsFile
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.agents.builders import BTC, make_book
-from tests.support.embedded.rig import Rig, running
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 MANUAL = make_book(models=0, strategy={"rule": "ema_cross"}, risk={"manual_trades": True}, venue={"latency_ms": 5})
 

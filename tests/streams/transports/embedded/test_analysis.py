@@ -18,10 +18,10 @@ from tests.support.agents.builders import BTC, bar, clock, make_book, make_input
 from tests.support.agents.scene import Scene, all_of, kinds
 from tests.support.api.serving import serving
 from tests.support.connectors.models.stubmodel import stub_model
-from tests.support.embedded.rig import running
-from tests.support.embedded.roles import _patient, recently, turning  # noqa: F401
 from tests.support.patience import PATIENCE_S
 from tests.support.replay import cassettes
+from tests.support.streams.transports.embedded.rig import running
+from tests.support.streams.transports.embedded.roles import _patient, recently, turning  # noqa: F401
 
 PATH = "/api/v1/predictions/analyze"
 BODY = {"symbol": "BTC", "ask": True}

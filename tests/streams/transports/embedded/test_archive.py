@@ -36,7 +36,7 @@ from quorum.streams.transports.embedded.segment_writer import write_in_child, wr
 from quorum.streams.transports.embedded.store import SqliteStore
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 EVERYTHING = {topic.name: 0 for topic in TOPICS}
 SMALL: dict[object, dict[str, object]] = {

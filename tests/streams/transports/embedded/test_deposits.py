@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.api.chart.view import chart_of
 from quorum.projection.timeline.run_loader import read_timeline
 from tests.support.agents.builders import BTC, at
-from tests.support.embedded.rig import BOOK, running
+from tests.support.streams.transports.embedded.rig import BOOK, running
 
 
 @pytest.mark.parametrize("factor", ["0.5", "2"])

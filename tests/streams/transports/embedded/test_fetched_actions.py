@@ -31,7 +31,7 @@ from quorum.testkit.venue.faults import Faults
 from quorum.user_code.trust import trust
 from tests.support.agents.builders import make_book
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
-from tests.support.embedded.rig import Rig, running
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 KEY = "A@alpaca"
 CLOSES = [100, 103, 101, 104, 99, 102, 26, 27, 25, 26, 27]

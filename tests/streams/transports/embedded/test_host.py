@@ -33,7 +33,7 @@ from quorum.streams.transports.embedded.store import AlreadyRunningError, Sqlite
 from quorum.streams.workers.desk import book_runner
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.agents.builders import at, make_book
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.costs import Interest
 from quorum.schemas.events.accounting import PositionChanged
 from tests.support.agents.builders import at
-from tests.support.embedded.rig import BOOK, running
+from tests.support.streams.transports.embedded.rig import BOOK, running
 
 
 @pytest.mark.slow

@@ -30,9 +30,9 @@ from quorum.testkit.venue.server import HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.user_code.trust import own_folder
 from tests.support.cli.commands import EXAMPLES, quorum
-from tests.support.embedded.paper import arguments, await_entries, entries, paper
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.pinned import pinned
+from tests.support.streams.transports.embedded.paper import arguments, await_entries, entries, paper
 
 pytestmark = pytest.mark.slow
 

@@ -47,9 +47,9 @@ from quorum.streams.workers.sequencer.registry import Registry
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.connectors.bot_api import ANN, BOB, EVE, GROUP, TOKEN, BotApi, bot_api, user_of
-from tests.support.embedded.rig import Rig, running
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.schemas.samples import sparse
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 CHANNEL = {"kind": "telegram", "users": {"ann": ANN, "bob": BOB}, "chat": GROUP}
 ROUTES = msgspec.convert(

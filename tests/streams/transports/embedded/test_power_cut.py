@@ -18,7 +18,7 @@ from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 SHIM = """
 void (*on_sync)(int);

@@ -24,7 +24,7 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 APPLIED = replace(BOOK, cash=2 * BOOK.cash, strategy=replace(BOOK.strategy, stop_atr=20.0))
 TIGHT = replace(BOOK, risk=replace(BOOK.risk, order_pct=1.0))

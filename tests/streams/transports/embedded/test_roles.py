@@ -54,10 +54,10 @@ from quorum.user_code.trust import trust
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import Server, serving
 from tests.support.cli.commands import quorum, refusal
-from tests.support.embedded.rig import BOOK, Rig, running
-from tests.support.embedded.roles import _patient, recently, turning
 from tests.support.patience import wait_for
 from tests.support.strategies.rules import rule_book, rule_file
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.roles import _patient, recently, turning
 
 __all__ = ["_patient"]
 

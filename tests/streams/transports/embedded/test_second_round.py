@@ -17,9 +17,9 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from tests.support.agents.builders import make_book
 from tests.support.connectors.models.stubmodel import stub_model
-from tests.support.embedded.rig import Rig, running
 from tests.support.patience import wait_for
 from tests.support.replay import cassettes
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 
 def said(prompt: str) -> str:

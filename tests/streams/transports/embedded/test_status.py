@@ -29,7 +29,7 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.standing import standing_of
 from tests.support.agents.builders import BTC, ETH, make_book
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
 
 MANUAL = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
 DAILY = replace(

@@ -19,9 +19,9 @@ from quorum.streams.workers.strategy import process, worker
 from quorum.user_code.trust import trust, trust_folder
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import Rig, running
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.strategies.rules import rule_book, rule_file
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 pytestmark = pytest.mark.slow
 REFITS = """

@@ -23,7 +23,7 @@ from quorum.streams.workers.feeds.book_feeds import alerts_of
 from quorum.streams.workers.feeds.feed_runner import FeedAlert
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence
 from tests.support.agents.builders import BTC, make_book
-from tests.support.embedded.rig import Rig, running
+from tests.support.streams.transports.embedded.rig import Rig, running
 
 VENUE = BTC.partition("@")[2]
 LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}

@@ -10,9 +10,9 @@ from tests.support.agents.answers import verdict
 from tests.support.agents.builders import BTC
 from tests.support.agents.voted_weights import book_of
 from tests.support.cli.commands import quorum
-from tests.support.embedded.rig import running
 from tests.support.strategies.portfolios import portfolio_file
 from tests.support.strategies.rules import rule_book
+from tests.support.streams.transports.embedded.rig import running
 
 
 @pytest.mark.slow

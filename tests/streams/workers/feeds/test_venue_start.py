@@ -32,8 +32,8 @@ from quorum.testkit.venue.tape import candles
 from quorum.user_code.trust import trust
 from tests.support.agents.builders import bar, make_book, minutes_of
 from tests.support.agents.scene import all_of, only
+from tests.support.connectors.feeds.contract import Listener
 from tests.support.connectors.venues.rig import Clock
-from tests.support.contracts.feeds import Listener
 from tests.support.streams.live_book import LiveBook
 from tests.support.streams.rule_books import book_with
 

@@ -24,8 +24,8 @@ from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.connectors.bound import bind
 from tests.support.connectors.feeds import text_servers as servers
+from tests.support.connectors.feeds.contract import FeedCase, Source
 from tests.support.connectors.feeds.recorded_texts import COUNT, KEYS, RecordedText, articles, tweets
-from tests.support.contracts.feeds import FeedCase, Source
 
 POLL_S = 0.05
 GARBLED = b'{"data": {"id": "1", "te'

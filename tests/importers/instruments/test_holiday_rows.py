@@ -1,0 +1,13 @@
+"""Rows with which a vendor fills holidays are no sign of a wrong calendar."""
+
+from pathlib import Path
+
+from tests.support.importers.instruments.user import User, bars
+
+
+def test_a_repeated_close_on_a_holiday_raises_no_alarm(tmp_path: Path) -> None:
+    user = User(tmp_path)
+    days = ["2024-04-29", "2024-04-30", "2024-05-02", "2024-05-03"]
+    user.imports({"BMW.DE.csv": bars(days, [100, 101, 102, 103]) + "2024-05-01,101,101,101,101,0\n"})
+    user.new()
+    assert "prices outside" not in str(user.replay()["caveats"])

@@ -15,7 +15,7 @@ from quorum.market.frame import QUOTE, TRADE, Frame, Row
 from quorum.replay import engine
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.series.define import Bar
-from tests.support.agents.backtested.runs import at, daily_book, replayed
+from tests.support.agents.backtests import at, daily_book, replayed
 
 TICKS = 12_000
 BREAKERS: dict[str, dict[str, object]] = {

@@ -14,7 +14,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
-from tests.support.agents.backtested.runs import at, daily_book, event
+from tests.support.agents.backtests import at, daily_book, event
 
 A = "A/USD@x"
 

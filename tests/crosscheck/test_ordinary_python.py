@@ -15,7 +15,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.host.loading import load_file, rule_in
-from tests.support.agents.backtested.runs import daily_book, days, replayed
+from tests.support.agents.backtests import daily_book, days, replayed
 from tests.support.crosscheck.peers import MISSING_PEER
 from tests.support.simulation.hostile import frame_of
 from tests.support.streams.transports.embedded.killed import fills_across_kills

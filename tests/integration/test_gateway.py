@@ -56,7 +56,7 @@ import json, sys, threading, time
 from quorum.connectors.voters import Opinion, computed
 from quorum.streams.workers.gateway.gateway import KafkaGateway
 from quorum.streams.transports.kafka.settings import Kafka
-from tests.replay.test_gateway import book
+from tests.replay.cassette.test_gateway import book
 
 arguments = json.loads(sys.argv[1])
 

@@ -25,9 +25,9 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.comprehend import KafkaSpending, comprehend_windows
 from quorum.streams.workers.feeds.windows import Windows
 from quorum.streams.workers.feeds.workers import ProcessedRole
-from tests.support.archive.processed.trades import AT, Trade, table, trade
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session
+from tests.support.lake.processed.trades import AT, Trade, table, trade
 from tests.support.patience import PATIENCE_S, wait_for
 
 pytestmark = pytest.mark.topics_of("bars", "sentiment")

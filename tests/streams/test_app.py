@@ -27,7 +27,7 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.feeds.windows import Watermark
 from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
-from tests.support.archive.processed.trades import AT, trade
+from tests.support.lake.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, tick
 
 PLACE = TP(JOURNAL, 0)

@@ -13,7 +13,7 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved
-from tests.support.agents.backtested.runs import (
+from tests.support.agents.backtests import (
     BY,
     MINUTE,
     SECOND,

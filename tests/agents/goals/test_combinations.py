@@ -7,7 +7,7 @@ from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPul
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.series.define import Position, position
-from tests.support.agents.backtested.runs import (
+from tests.support.agents.backtests import (
     BY,
     at,
     daily_book,

@@ -8,7 +8,7 @@ import pytest
 from quorum import LONG, SHORT, Want
 from quorum.schemas.events.execution import OrderRequested
 from quorum.series.define import REMOVE
-from tests.support.agents.backtested.runs import Replayed, daily_book, days, late, quote, replayed, scripted
+from tests.support.agents.backtests import Replayed, daily_book, days, late, quote, replayed, scripted
 
 TICKS = {"follow": "ticks"}
 

@@ -11,7 +11,7 @@ from quorum.schemas.events.control import BacklogFound, BookPaused, BookResumed,
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.weights import WeightsWanted
-from tests.support.agents.backtested.runs import (
+from tests.support.agents.backtests import (
     BY,
     MINUTE,
     SECOND,

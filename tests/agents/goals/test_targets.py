@@ -13,7 +13,7 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.series.define import Position, position
-from tests.support.agents.backtested.runs import at, daily_book, days, event, replayed, scripted, trades, weighted
+from tests.support.agents.backtests import at, daily_book, days, event, replayed, scripted, trades, weighted
 from tests.support.simulation.hostile import Row
 
 

@@ -7,7 +7,7 @@ import pytest
 from quorum import FLAT, LONG, SHORT
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
-from tests.support.agents.backtested.runs import daily_book, days, replayed, scripted, weighted
+from tests.support.agents.backtests import daily_book, days, replayed, scripted, weighted
 
 
 def run(risk, prices, *scripts, strategy=None):

@@ -16,9 +16,9 @@ from quorum.connectors.store.opening import open_store
 from quorum.lake.processed.build import build
 from quorum.lake.sql import database
 from quorum.lake.sql.named_queries import QUERIES
-from tests.support.archive.processed.lakes import write_lake
-from tests.support.archive.processed.tables import EVENTS, contents
 from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.lake.processed.lakes import write_lake
+from tests.support.lake.processed.tables import EVENTS, contents
 from tests.support.s3 import on_servers
 from tests.support.tiers import sized
 

@@ -13,8 +13,8 @@ from quorum.lake.format.columns import bar_events
 from quorum.lake.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.checks import check
-from tests.support.archive.processed.bars import by_hand
-from tests.support.archive.processed.trades import AT, COLUMNS, Trade, table, trade
+from tests.support.lake.processed.bars import by_hand
+from tests.support.lake.processed.trades import AT, COLUMNS, Trade, table, trade
 
 SPANS = st.integers(0, 3 * 60 * NS_PER_MIN)
 TRADES = st.lists(

@@ -16,9 +16,9 @@ from quorum.schemas.errors import StoreError
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.workers.feeds.windows import bar_windows, sentiment_windows
-from tests.support.archive.processed.lakes import write_lake
-from tests.support.archive.processed.tables import EVENTS, KEYS, contents, market
-from tests.support.archive.processed.trades import AT
+from tests.support.lake.processed.lakes import write_lake
+from tests.support.lake.processed.tables import EVENTS, KEYS, contents, market
+from tests.support.lake.processed.trades import AT
 
 
 @pytest.mark.slow

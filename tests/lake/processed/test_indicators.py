@@ -13,9 +13,9 @@ from quorum.lake.processed.indicators import NAMES, build_indicators
 from quorum.lake.sql.database import lake_database
 from quorum.schemas.errors import StoreError
 from quorum.strategies.indicator_columns import STORED, IndicatorColumns
-from tests.support.archive.processed.lakes import write_lake
-from tests.support.archive.processed.tables import EVENTS, contents
 from tests.support.indicators.charts import chart, values
+from tests.support.lake.processed.lakes import write_lake
+from tests.support.lake.processed.tables import EVENTS, contents
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from quorum.lake.processed.sentiment import INTERVAL_NS, LEXICONS, TEXT_COLUMNS,
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from tests.support.archive.processed.trades import AT
+from tests.support.lake.processed.trades import AT
 
 GOOD = "Wonderful news, a great success!"
 BAD = "A terrible, awful disaster."

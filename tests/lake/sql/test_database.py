@@ -11,8 +11,8 @@ from quorum.lake.processed.build import build
 from quorum.lake.sql.database import Database, lake_database, run_database
 from quorum.lake.sql.named_queries import QUERIES
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
-from tests.support.archive.processed.lakes import write_lake
-from tests.support.archive.processed.tables import EVENTS
+from tests.support.lake.processed.lakes import write_lake
+from tests.support.lake.processed.tables import EVENTS
 
 ROOT = Path(__file__).parents[3]
 SESSION = ROOT / "tests" / "golden" / "session"

@@ -11,8 +11,8 @@ from quorum.lake.processed.build import build
 from quorum.lake.sql.ddl import ddl, hive_type
 from quorum.schemas.errors import StoreError
 from quorum.schemas.topics import TOPICS
-from tests.support.archive.processed.lakes import write_lake
-from tests.support.archive.processed.tables import EVENTS
+from tests.support.lake.processed.lakes import write_lake
+from tests.support.lake.processed.tables import EVENTS
 
 WHERE = "s3://bucket/some/lake"
 STATEMENT = re.compile(

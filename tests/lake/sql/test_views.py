@@ -17,7 +17,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
-from tests.support.archive.processed.lakes import write_lake
+from tests.support.lake.processed.lakes import write_lake
 from tests.support.schemas.samples import full, sparse
 
 OF_THE_JOURNAL: tuple[type[Event], ...] = (ClockTicked, BacklogFound)

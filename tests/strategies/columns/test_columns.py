@@ -20,7 +20,7 @@ from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.host.loading import code_of
 from quorum.streams.ops.warm_up_bars import histories
-from tests.support.agents.backtested.runs import Replayed, at, daily_book, days, event, quote, replayed
+from tests.support.agents.backtests import Replayed, at, daily_book, days, event, quote, replayed
 from tests.support.agents.scene import all_of
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.replay.market import engine_of

@@ -17,7 +17,7 @@ from quorum.series.define import Bar
 from quorum.strategies.host.inputs import Parameters, SavedInputs
 from quorum.strategies.host.loading import code_of
 from quorum.strategies.host.playback import Playback
-from tests.support.agents.backtested.runs import daily_book, days, event, replayed
+from tests.support.agents.backtests import daily_book, days, event, replayed
 from tests.support.agents.scene import all_of
 from tests.support.replay.market import engine_of
 from tests.support.replay.memorylog import MemoryLog

@@ -14,7 +14,7 @@ from quorum.schemas.codec import encode_lines
 from quorum.strategies.host.errors import StrategyAnswerError
 from quorum.strategies.host.history import history
 from quorum.strategies.host.loading import load_file, rule_in
-from tests.support.agents.backtested.runs import at, daily_book, days, replayed, scripted, weighted
+from tests.support.agents.backtests import at, daily_book, days, replayed, scripted, weighted
 from tests.support.tiers import sized
 
 FILE = """\

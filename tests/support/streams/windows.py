@@ -2,7 +2,7 @@
 
 from quorum.schemas.base import market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from tests.support.archive.processed.trades import Trade
+from tests.support.lake.processed.trades import Trade
 
 PLACE = ("ticks", 0)
 KEY = "BTC/USDT@binance"

@@ -16,7 +16,7 @@ from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.workers.feeds.comprehend import DailySpending, Measurer
 from quorum.streams.workers.feeds.windows import sentiment_windows
 from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS
-from tests.support.archive.processed.trades import AT
+from tests.support.lake.processed.trades import AT
 
 HOUR_NS = 3_600_000_000_000
 UNIT = Decimal("0.0001")

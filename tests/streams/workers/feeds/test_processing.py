@@ -18,7 +18,7 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.feeds.windows import Watermark, bar_windows
 from quorum.streams.workers.feeds.workers import PartitionState, Processor
-from tests.support.archive.processed.trades import AT, trade
+from tests.support.lake.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
 
 EVENTS: list[Event] = [*(tick(trade(KEY, n, n * NS_PER_MIN // 4)) for n in range(20)), quote(AT + 10**15)]

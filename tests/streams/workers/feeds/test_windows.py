@@ -12,8 +12,8 @@ from quorum.lake.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.workers.feeds.windows import Watermark, Windows, bar_windows, sentiment_windows
-from tests.support.archive.processed.bars import by_hand
-from tests.support.archive.processed.trades import AT, Trade, table, trade
+from tests.support.lake.processed.bars import by_hand
+from tests.support.lake.processed.trades import AT, Trade, table, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
 
 STREAMS = st.lists(

@@ -28,8 +28,8 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.intake import head_of
-from tests.support.archive.processed.lakes import WRITTEN_MS, write_lake
 from tests.support.cli.commands import quorum
+from tests.support.lake.processed.lakes import WRITTEN_MS, write_lake
 from tests.support.schemas.samples import full
 from tests.support.serializers import by_faust, faust_record, framed
 

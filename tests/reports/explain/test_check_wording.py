@@ -10,7 +10,7 @@ from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.projection.wording.checks import describe_check, describe_rejection
 from quorum.projection.wording.reasons import because
 from quorum.schemas.events.decisions import Checked, TradeRejected
-from tests.support.agents.backtested.runs import event
+from tests.support.agents.backtests import event
 
 LOGGED = """
 breaker | daily_loss | | | the daily loss breaker is open

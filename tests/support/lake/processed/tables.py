@@ -5,7 +5,7 @@ from pathlib import Path
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from tests.support.archive.processed.trades import AT
+from tests.support.lake.processed.trades import AT
 
 KEYS = ("BTC/USDT@binance", "ETH/USDT@binance")
 MIDNIGHT = AT + 14 * 60 * NS_PER_MIN

@@ -32,8 +32,8 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from tests.support.archive.processed.lakes import write_lake
 from tests.support.cli.commands import SESSION, quorum, refusal
+from tests.support.lake.processed.lakes import write_lake
 from tests.support.replay.fake_run import START, FakeRun, book_of
 
 UNFIT = "The answer does not fit the form: it is not JSON."

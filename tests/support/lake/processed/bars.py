@@ -4,7 +4,7 @@ from fractions import Fraction
 from typing import Any
 
 from quorum.lake.processed.bars import LATENESS_NS
-from tests.support.archive.processed.trades import Trade
+from tests.support.lake.processed.trades import Trade
 
 
 def by_hand(trades: list[Trade], interval_ns: int) -> tuple[list[dict[str, Any]], int]:

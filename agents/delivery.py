@@ -115,7 +115,7 @@ def follow_booking(desk: Desk, event: Booking) -> None:
         breakers.on_position(desk, instrument, event, before)
         orders.on_fill(desk, instrument, event, order)
         goals.on_fill(desk, instrument, event, order, before)
-        if order and order.open and not event.leaves_quantity and order.id not in instrument.orders.ended:
+        if order and order.open_quantity and not event.leaves_quantity and order.id not in instrument.orders.ended:
             follow_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
     else:
         # A payment or an adjustment has no order. An adjustment may still change the position.

@@ -19,7 +19,7 @@ from quorum.agents.state.consensus import Voting
 from quorum.agents.state.goals import LatestSignals, ReceivedTargets, StatedTarget
 from quorum.agents.state.ingestion import LiveBar, Texts
 from quorum.agents.state.memory import Memory
-from quorum.agents.state.risk import ApprovalCounts
+from quorum.agents.state.risk import RiskState
 from quorum.agents.state.rollout import RolloutState
 from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.snapshot import NEVER, pack, unpack
@@ -35,7 +35,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
 
-STORED_AS = {"deferral": "held_back"}
+STORED_AS = {"risk_state": "approval_counts", "deferral": "held_back"}
 """The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
 _ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
 
@@ -84,7 +84,7 @@ class Desk:
     """By instrument, the parts of its newest target that wait for an auction, earliest first."""
 
     # Written by `risk`
-    approval_counts: ApprovalCounts
+    risk_state: RiskState
 
     # Written by `orders`
     open_entries: dict[str, None]
@@ -190,7 +190,7 @@ class Desk:
         self.awaited = AwaitedAnswers()
         self.received = ReceivedTargets()
         self.scheduled = {}
-        self.approval_counts = ApprovalCounts()
+        self.risk_state = RiskState()
         self.open_entries = {}
         self.has_outside_executor = False
         self.authority = Authority()

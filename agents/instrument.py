@@ -140,7 +140,7 @@ class InstrumentState:
         quantity = self.position_on(side)
         for order in self.orders.working.values():
             if order.params.side == side and order.params.role == "entry":
-                quantity += order.open
+                quantity += order.open_quantity
         return quantity
 
     def entry_price(self) -> Decimal:

@@ -194,7 +194,7 @@ def decide(desk: Desk) -> None:
     # 5. The new entries share the headroom under the limits.
     if any(intents.values()):
         place_entries(desk, {instrument: own for instrument, own in intents.items() if own})
-    if desk.approval_counts.checking:
+    if desk.risk_state.current_check:
         risk.drop_unused_check(desk)
 
 

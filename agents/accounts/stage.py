@@ -160,7 +160,9 @@ def _pay_abroad(
         accounts.cash += realised - fee
         accounts.balances[currency] = Balance(cash - earned)
     else:
-        accounts.balances[currency] = Balance(cash, before.earned + earned, before.booked + realised - fee)
+        accounts.balances[currency] = Balance(
+            cash, before.net_pnl + earned, before.net_pnl_in_book_currency + realised - fee
+        )
     return realised, fee
 
 
@@ -174,10 +176,10 @@ def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[D
     before = desk.accounts.purchases.pop(instrument.name, Purchase())
     cost = instrument.position.cost - desk.rates.financed(instrument.index, instrument.position)
     after, gain = before.resized(cost, rate)
-    if after.cost:
+    if after.foreign_cost:
         desk.accounts.purchases[instrument.name] = after
-    desk.accounts.cash -= after.paid - before.paid
-    return after.cost - before.cost, gain
+    desk.accounts.cash -= after.cost_in_book_currency - before.cost_in_book_currency
+    return after.foreign_cost - before.foreign_cost, gain
 
 
 def _currencies(desk: Desk, instrument: InstrumentState, rate: Decimal | None) -> dict[str, Any]:
@@ -188,7 +190,7 @@ def _currencies(desk: Desk, instrument: InstrumentState, rate: Decimal | None) -
     return {
         "rate": rate,
         "balances": {currency: plain(cash[currency]) for currency in sorted(cash)},
-        "entry_rate": purchase and plain(AVERAGE.divide(purchase.paid, purchase.cost)),
+        "entry_rate": purchase and plain(AVERAGE.divide(purchase.cost_in_book_currency, purchase.foreign_cost)),
     }
 
 

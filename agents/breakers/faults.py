@@ -61,7 +61,7 @@ def wrong_fill(instrument: InstrumentState, fill: OrderFilled, order: Order | No
             return f"the venue closed the position by {forced}"
         return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
 
-    if fill.quantity > order.open or SIGN[fill.side] != order.params.side:
+    if fill.quantity > order.open_quantity or SIGN[fill.side] != order.params.side:
         return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
     if order.params.role != "entry" and fill.quantity > instrument.position_on(-order.params.side):
         return "an order that may only reduce has opened a position"
@@ -131,15 +131,15 @@ def unbalanced(desk: Desk) -> str:
     gaps = {"": desk.book.cash + accounts.realised - accounts.fees - accounts.cash}
     # PnL that stayed in a foreign currency (`earned`) is in the totals above at its converted value (`booked`).
     for currency, balance in accounts.balances.items():
-        gaps[""] -= balance.booked
-        gaps[currency] = balance.earned - balance.cash
+        gaps[""] -= balance.net_pnl_in_book_currency
+        gaps[currency] = balance.net_pnl - balance.cash
 
     # A position that was bought with exchanged cash has its cost in the book's currency.
     for name in desk.active:
         instrument = desk.instruments[name]
         purchase = accounts.purchases.get(name)
         currency = "" if purchase else desk.rates.foreign.get(instrument.index, "")
-        gaps[currency] -= purchase.paid if purchase else instrument.position.cost
+        gaps[currency] -= purchase.cost_in_book_currency if purchase else instrument.position.cost
 
     return "cash and positions do not add up to the fills" if any(gaps.values()) else ""
 
@@ -152,7 +152,7 @@ def lost_stop(instrument: InstrumentState, ended: Order) -> str:
     backoff = orders.backoffs.get("stop")
     lot = orders.lots.get(ended.protects)
     keeps_refusing = backoff and backoff.count >= MAX_REFUSALS
-    if not (ended.params.role == "stop" and keeps_refusing and lot and lot.held):
+    if not (ended.params.role == "stop" and keeps_refusing and lot and lot.quantity):
         return ""
 
     if orders.has_sibling(ended) or ended.is_canceling:
@@ -176,7 +176,7 @@ def report_refusal(desk: Desk, instrument: InstrumentState, ended: Order, *, is_
     name = instrument.name
     if role == "exit" and backoff.count == MAX_REFUSALS:
         text = f"{name}: the venue has ended {MAX_REFUSALS} exits in a row, and the position is still open"
-        is_partial_exit = ended.open < abs(instrument.position.quantity)
+        is_partial_exit = ended.open_quantity < abs(instrument.position.quantity)
         desk.alert("warning" if is_partial_exit else "critical", text, name, "invariant")
     elif ended.level and is_rejection and backoff.count == 1:
         text = f"{name}: the {role_name(role)} was not moved to {ended.level.price}; the old one stays for now"
@@ -190,11 +190,11 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
     that expired or fell short. `reason` is the executor's reason for ending the order.
     """
     is_missed = has_expired and not ended.has_filled
-    ordered = instrument.orders.lots[ended.id].ordered
+    ordered = instrument.orders.lots[ended.id].ordered_quantity
     if instrument.goal.request and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
     if reason.startswith(DECLINED) and not ended.is_canceling:
-        return f"an entry of {ended.open:f} is dropped, because {reason.removeprefix(DECLINED)}"
+        return f"an entry of {ended.open_quantity:f} is dropped, because {reason.removeprefix(DECLINED)}"
 
     # Only a market order at a real venue is expected to fill in full.
     waits_for_price = ended.params.limit or ended.params.trigger or desk.book.execution.rests
@@ -204,14 +204,14 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
 
     # A partial fill is reported if the position is still smaller than the part that is missing.
-    is_thin = ended.has_filled and instrument.position_on(ended.params.side) < ended.open
+    is_thin = ended.has_filled and instrument.position_on(ended.params.side) < ended.open_quantity
     if reason == NO_POWER:
         why = reason
     elif is_thin:
         why = "the market may be too thin"
     else:
         why = ""
-    return why and f"an entry ended at {ordered - ended.open:f} of {ordered:f}; {why}"
+    return why and f"an entry ended at {ordered - ended.open_quantity:f} of {ordered:f}; {why}"
 
 
 def record_difference(desk: Desk, event: DifferenceFound) -> None:

@@ -162,7 +162,7 @@ def _may_exit(
 
     # Either a person must confirm it, or there is nothing to close. Both are logged under a proposal.
     if consent:
-        proposal = consent.proposal
+        proposal = consent.proposal_id
     else:
         proposal = decisions.propose_exit(desk, instrument, OrderParams("exit", -side), needs_confirmation=must_ask).id
     if quantity:
@@ -186,7 +186,7 @@ def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, c
         rejection = Rejection("breaker", "backlog")
     [leg] = instrument.goal.entries
     params = OrderParams("entry", leg.side, leg.limit)
-    proposal = consent.proposal if consent else ""
+    proposal = consent.proposal_id if consent else ""
     entry = OrderIntent(instrument, leg, params, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
 
     cut = rejection or dry_run(desk, entry)
@@ -205,7 +205,7 @@ def _ask_person(
     desk: Desk, instrument: InstrumentState, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str
 ) -> None:
     """Ask a person to confirm a manual trade, unless another one in this instrument is already waiting."""
-    if instrument.pending.manual:
+    if instrument.pending.manual_trade:
         decisions.log_rejection(
             desk, instrument, proposal, Rejection("another request awaits confirmation"), event.id, ZERO
         )
@@ -215,7 +215,7 @@ def _ask_person(
     pending = approvals.ask_person(
         desk, instrument, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
     )
-    approvals.hold_manual_trade(instrument, event, replace(pending, closes=closes))
+    approvals.hold_manual_trade(instrument, event, replace(pending, quantity_to_close=closes))
 
 
 # Answers
@@ -259,18 +259,20 @@ def _follow_answer(
 
 def _has_position_changed(instrument: InstrumentState, pending: PendingApproval) -> bool:
     """Return whether a manual trade would now add to a position, close more than was shown, or close nothing."""
-    side = pending.leg.side
+    side = pending.leg_key.side
     would_close = instrument.position_with_entries(-side)
     return bool(
-        instrument.position_with_entries(side) or would_close > pending.closes or (pending.closes and not would_close)
+        instrument.position_with_entries(side)
+        or would_close > pending.quantity_to_close
+        or (pending.quantity_to_close and not would_close)
     )
 
 
 def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
     """End a manual trade that awaits confirmation, or cancel what has not filled of its entry."""
     for instrument in desk.instrument_list:
-        if instrument.pending.manual:
-            request, pending = instrument.pending.manual
+        if instrument.pending.manual_trade:
+            request, pending = instrument.pending.manual_trade
             if request.id == event.request:
                 approvals.refuse(desk, instrument, pending, Rejection("withdrawn", value=event.operator))
                 return

@@ -307,7 +307,9 @@ def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
         return
 
     # An exit that is already under way keeps its size.
-    exits = (x.open for x in instrument.orders.working.values() if x.params.role == "exit" and not x.is_canceling)
+    exits = (
+        x.open_quantity for x in instrument.orders.working.values() if x.params.role == "exit" and not x.is_canceling
+    )
     sent = sum(exits, ZERO)
     if sent and held - goal.max_quantity - sent < instrument.spec.lot_size:
         return

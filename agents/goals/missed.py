@@ -33,7 +33,11 @@ def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
 def report(desk: Desk, instrument: InstrumentState, side: int, why: str) -> None:
     """Alert that a wanted long or short position was never opened. `why` says what ended the attempt."""
     if would_open(desk, instrument, side):
-        deferral = f" It was held back by: {', '.join(instrument.deferral.reasons)}." if instrument.deferral else ""
+        deferral = (
+            f" It was held back by: {', '.join(instrument.deferral.relog_bar_by_reason)}."
+            if instrument.deferral
+            else ""
+        )
         text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}.{deferral}"
         desk.alert(
             "warning", f"{instrument.name}: {text} `quorum why {desk.book.name}` has the details", instrument.name

@@ -306,7 +306,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
 
     # One fill can close a position and open the opposite one.
     lot = instrument.orders.lots.get(fill.order)
-    if lot and lot.held:
+    if lot and lot.quantity:
         _on_increased(desk, instrument, fill, lot, max(before * side, ZERO))
 
 
@@ -379,7 +379,7 @@ def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, befo
     at_market = OrderParams("exit", -trade.side)
     for order in instrument.orders.working.values():
         whole = instrument.position_on(trade.side) if order is filled else before
-        if order.is_canceling and order.params == at_market and order.open >= whole:
+        if order.is_canceling and order.params == at_market and order.open_quantity >= whole:
             return True
     return False
 
@@ -395,7 +395,7 @@ def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Or
 
     # A scale-out brings its own stop and take-profit once its order has filled, even if an add has left more to close.
     for leg in goal.scale_outs:
-        if leg.limit == order.params.limit and not order.open:
+        if leg.limit == order.params.limit and not order.open_quantity:
             set_levels(goal, leg.levels)
 
     # Each scale-out that the position has fallen to is done.
@@ -447,7 +447,7 @@ def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lo
         _reach_legs(instrument, trade, legs, before)
         accounted_for = legs[-1].quantity
     if held > accounted_for:
-        trade.size += lot.size * float((held - accounted_for) / lot.ordered)
+        trade.size += lot.size * float((held - accounted_for) / lot.ordered_quantity)
 
 
 def _on_opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
@@ -499,7 +499,7 @@ def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_pri
 
 def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
     """Update a round trip after a fill has enlarged it. `share_before` is the old position's share of the new one."""
-    is_first_fill = lot.held == fill.quantity
+    is_first_fill = lot.quantity == fill.quantity
     if is_first_fill and not (leg and leg.has_filled):  # a retry of the same leg is no new add
         trade.adds += 1
 

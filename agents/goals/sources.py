@@ -358,7 +358,7 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
         weight = weights.get(name, 0.0)
 
         # A changed weight is a new target. So is one that awaits an auction, or that risk has refused.
-        is_pending = name in desk.scheduled or (instrument.deferral and not instrument.deferral.for_exits_since)
+        is_pending = name in desk.scheduled or (instrument.deferral and not instrument.deferral.awaits_exits_since)
         if weight * scale != expected.get(name, 0.0) or is_pending:
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)

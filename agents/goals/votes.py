@@ -157,7 +157,7 @@ def expected_weights(desk: Desk) -> dict[str, float]:
 
         # An entry that only waits for other positions' exits will go ahead, so it is not held up.
         is_held_up = desk.restriction_on(instrument, "stop", "close") or (
-            instrument.deferral and not instrument.deferral.for_exits_since
+            instrument.deferral and not instrument.deferral.awaits_exits_since
         )
         later = desk.scheduled.get(name)
         leg = None if is_held_up else goal.market_leg

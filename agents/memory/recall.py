@@ -109,7 +109,7 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
 def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Return the situation in which an entry was put to a person for confirmation, or else the present one."""
     for asked in instrument.pending.confirmations:
-        if asked.leg.side == side and (opening := desk.memory.pending.get(asked.proposal)):
+        if asked.leg_key.side == side and (opening := desk.memory.pending.get(asked.proposal_id)):
             return opening.situation
     return situation_now(desk, instrument, side)
 

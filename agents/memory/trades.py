@@ -52,13 +52,13 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
     A late fill of the same entry order does not start a second record.
     """
     lot = instrument.orders.lots.get(order)
-    if not (lot and lot.held):
+    if not (lot and lot.quantity):
         return
 
     # Only an entry that makes up the whole position begins a trade.
-    approved = desk.memory.pending.pop(lot.approval, None)
+    approved = desk.memory.pending.pop(lot.approval_id, None)
     opening = desk.memory.open.get(instrument.name)
-    if not opening and lot.held == instrument.position_on(lot.side):
+    if not opening and lot.quantity == instrument.position_on(lot.side):
         opening = approved
     if not opening:
         return

@@ -11,7 +11,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import stalls
 from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.agents.state.goals import PriceLevel
-from quorum.agents.state.orders import Backoff, Lot, Order, Refused
+from quorum.agents.state.orders import Backoff, BackoffKind, EndedOrder, Lot, Order
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S, Event
@@ -37,7 +37,7 @@ def record_acceptance(desk: Desk, instrument: InstrumentState, acceptance: Order
 
     if order := orders.protective.get(acceptance.order):
         order.is_accepted = True
-        if (lot := orders.lots.get(order.protects)) and lot.held:
+        if (lot := orders.lots.get(order.protects)) and lot.quantity:
             agenda.mark_dirty(desk, instrument)
     elif (order := orders.working.get(acceptance.order)) and stalls.is_watched(desk, instrument, order):
         order.progressed_at = desk.now
@@ -57,7 +57,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
 
     # A fill may still be reported after the end, so the order and its lot are remembered for a while.
     lot = orders.lots.get(id)
-    orders.ended[id] = order, lot and replace(lot, held=ZERO)
+    orders.ended[id] = EndedOrder(order, lot and replace(lot, quantity=ZERO))
     if len(orders.ended) > MAX_ENDED:
         oldest = next(iter(orders.ended))
         del orders.ended[oldest]
@@ -80,7 +80,7 @@ def _back_off(desk: Desk, instrument: InstrumentState, refused: Order) -> None:
     """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
     # A refused replacement of a stop or take-profit that still works is counted apart, as a `move`.
     backoffs = instrument.orders.backoffs
-    kind: Refused = "move" if instrument.orders.has_sibling(refused) else refused.params.role
+    kind: BackoffKind = "move" if instrument.orders.has_sibling(refused) else refused.params.role
     last = backoffs.get(kind)
     if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:  # the count starts anew
         backoffs[kind] = Backoff(1, desk.seq, desk.now)
@@ -96,7 +96,7 @@ def is_needed(instrument: InstrumentState, order: Order) -> bool:
     """
     if order.protects:
         lot = instrument.orders.lots.get(order.protects)
-        return bool(lot and lot.held) or order.protects in instrument.orders.working
+        return bool(lot and lot.quantity) or order.protects in instrument.orders.working
     return order.params.role == "entry" or bool(instrument.position_on(-order.params.side))
 
 
@@ -112,13 +112,13 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
     if order.params.role == "entry":
         _fill_lot(desk, instrument, fill)
 
-    order.open = max(order.open - fill.quantity, ZERO)
+    order.open_quantity = max(order.open_quantity - fill.quantity, ZERO)
     order.has_filled = True
     if stalls.is_watched(desk, instrument, order):
         order.progressed_at = desk.now
-    orders.stalls = 0
+    orders.stall_count = 0
     orders.backoffs.pop(order.params.role, None)
-    if not order.open:
+    if not order.open_quantity:
         orders.working.pop(order.id, None)
         orders.protective.pop(order.id, None)
         desk.open_entries.pop(order.id, None)
@@ -137,9 +137,9 @@ def _fill_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> Non
     if not opened:
         return
 
-    if not lot.held:  # the lots are kept in the order of their first fills, since the oldest is closed first
+    if not lot.quantity:  # the lots are kept in the order of their first fills, since the oldest is closed first
         lots[fill.order] = lots.pop(fill.order)
-    lot.held += opened
+    lot.quantity += opened
     if lot.stop or lot.take_profit:
         _fix_levels(desk, instrument, lot, fill)
 
@@ -169,14 +169,14 @@ def empty_lots(instrument: InstrumentState, first: str = "") -> None:
     surplus: Decimal = -abs(position)
     for lot in lots.values():
         if lot.side * position <= ZERO:
-            lot.held = ZERO
-        surplus += lot.held
+            lot.quantity = ZERO
+        surplus += lot.quantity
     if surplus <= ZERO:
         return
 
     for entry in sorted(lots, key=lambda each: each != first):
-        taken = min(surplus, lots[entry].held)
-        lots[entry].held -= taken
+        taken = min(surplus, lots[entry].quantity)
+        lots[entry].quantity -= taken
         surplus -= taken
 
 
@@ -190,8 +190,8 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
     for order in (*orders.working.values(), *orders.protective.values()):
         params = order.params
         order.market_price = order.market_price * split.factor
-        order.open, order.level = (
-            new_lots(order.open, split, opens=params.role == "entry"),
+        order.open_quantity, order.level = (
+            new_lots(order.open_quantity, split, opens=params.role == "entry"),
             split_level(order.level, split),
         )
         order.params = replace(
@@ -202,5 +202,5 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
             take_profit=split_level(params.take_profit, split),
         )
     for lot in orders.lots.values():
-        lot.ordered, lot.held = new_lots(lot.ordered, split), new_lots(lot.held, split)
+        lot.ordered_quantity, lot.quantity = new_lots(lot.ordered_quantity, split), new_lots(lot.quantity, split)
         lot.stop, lot.take_profit = split_level(lot.stop, split), split_level(lot.take_profit, split)

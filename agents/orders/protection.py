@@ -27,7 +27,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
 
     forget_closed_lots(desk, instrument)
     for entry, lot in list(orders.lots.items()):
-        if lot.held and instrument.trade:
+        if lot.quantity and instrument.trade:
             _follow_trade(desk, instrument, instrument.trade, entry)
         if lot.stop or lot.take_profit or resting:
             _keep_at(desk, instrument, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
@@ -57,7 +57,7 @@ def forget_closed_lots(desk: Desk, instrument: InstrumentState) -> None:
     """Drop the lots that hold nothing and can no longer fill. An instrument without lots is no longer active."""
     orders = instrument.orders
     for entry, lot in list(orders.lots.items()):
-        if not lot.held and entry not in orders.working:
+        if not lot.quantity and entry not in orders.working:
             del orders.lots[entry]
     if not (orders.lots or instrument.position.quantity):
         agenda.deactivate(desk, instrument)
@@ -88,7 +88,7 @@ def _keep_at(
         if newest:
             cancel(desk, instrument, newest, REMOVED)
     elif not is_backing_off(desk, instrument, "move" if newest else role):
-        kind = _kind_of(trade, role, level) if lot.held else None
+        kind = _kind_of(trade, role, level) if lot.quantity else None
         place_protection(desk, instrument, entry, role, level, kind, replaces=newest.id if newest else "")
 
 

@@ -15,14 +15,14 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.requests import cancel
 from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
-from quorum.agents.state.orders import Order, OrderParams, Refused
+from quorum.agents.state.orders import BackoffKind, Order, OrderParams
 from quorum.ledger.money import ZERO
 
 NOT_WANTED = "the strategy no longer wants it"
 CANNOT_WAIT = "the trade no longer waits for the auction"
 
 
-def is_backing_off(desk: Desk, instrument: InstrumentState, kind: Refused) -> bool:
+def is_backing_off(desk: Desk, instrument: InstrumentState, kind: BackoffKind) -> bool:
     """Return whether orders of this kind must wait after a rejection by the venue. If so, set a timer for the retry."""
     backoff = instrument.orders.backoffs.get(kind)
     if backoff is None or backoff.until <= desk.now:
@@ -34,9 +34,9 @@ def is_backing_off(desk: Desk, instrument: InstrumentState, kind: Refused) -> bo
 def _leave_auctions(desk: Desk, instrument: InstrumentState) -> None:
     """Cancel the orders that wait for an auction if the trade must now happen sooner, as after the kill switch."""
     for order in instrument.orders.working.values():
-        if order.held_until > desk.now:
+        if order.awaits_auction_until > desk.now:
             place_from, _ = auctions.when_to_place(desk, instrument)
-            if place_from < order.held_until:
+            if place_from < order.awaits_auction_until:
                 cancel(desk, instrument, order, CANNOT_WAIT)
 
 
@@ -80,14 +80,16 @@ def _being_stopped(instrument: InstrumentState) -> Decimal:
         for order in orders.protective.values()
         if order.params.role == "stop" and order.has_filled and order.is_relied_on
     ]
-    return sum((lot.held for entry, lot in orders.lots.items() if entry in stopped), ZERO)
+    return sum((lot.quantity for entry, lot in orders.lots.items() if entry in stopped), ZERO)
 
 
 def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderParams, Decimal]:
     """Return exits for the entries at the market. A daily bar shows their fills only when it is too late to leave."""
     orders = (x for x in instrument.orders.working.values() if not x.is_canceling)
     return {
-        OrderParams("exit", -x.params.side): x.open for x in orders if x.params == OrderParams("entry", x.params.side)
+        OrderParams("exit", -x.params.side): x.open_quantity
+        for x in orders
+        if x.params == OrderParams("entry", x.params.side)
     }
 
 
@@ -120,12 +122,12 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
     for order in orders.working.values():
         if order.params.role != "exit":
             continue
-        fits = order.open <= missing.get(order.params, ZERO) or (closes_all and order.params == at_market)
+        fits = order.open_quantity <= missing.get(order.params, ZERO) or (closes_all and order.params == at_market)
         if fits and not order.is_canceling and order.params in missing:
-            missing[order.params] -= order.open
+            missing[order.params] -= order.open_quantity
         else:
             cancel(desk, instrument, order, NOT_WANTED if position else "position closed")
-            canceling += order.open
+            canceling += order.open_quantity
 
     # Exits that are being canceled may still fill, so only a forced close goes ahead, with what they leave.
     if canceling:
@@ -190,7 +192,7 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
             continue
 
         # What a market order leaves missing is entered only once that order has ended.
-        entry.quantity -= order.open
+        entry.quantity -= order.open_quantity
         if not entry.quantity or not (order.params.limit or order.params.trigger):
             wanted.remove(entry)
     return wanted, unwanted
@@ -216,8 +218,8 @@ def _has_fitting_size(instrument: InstrumentState, order: Order, entry: OrderInt
     """
     is_waiting = (order.params.limit or order.params.trigger) and not order.has_filled
     if is_waiting and not (entry.leg.is_approved or (instrument.trade and instrument.trade.rolled)):
-        return order.open == entry.quantity
-    return order.open <= entry.quantity
+        return order.open_quantity == entry.quantity
+    return order.open_quantity <= entry.quantity
 
 
 def awaits_own_exit(instrument: InstrumentState) -> bool:

@@ -21,13 +21,13 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     instrument.orders.working[request.id] = Order(
         id=request.id,
         params=entry.params,
-        open=approval.quantity,
+        open_quantity=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
         expires_at=approval.expires_at,
         market_price=float(entry.limit or instrument.market.price),
         is_post_only=request.post_only,
-        held_until=request.place_from if request.auction else 0,
+        awaits_auction_until=request.place_from if request.auction else 0,
     )
     instrument.orders.lots[request.id] = _lot_of(desk, entry, approval)
     desk.open_entries[request.id] = None
@@ -116,11 +116,11 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
     instrument.orders.working[request.id] = Order(
         id=request.id,
         params=params,
-        open=approval.quantity,
+        open_quantity=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
         market_price=instrument.market.price,
-        held_until=place_from if auction else 0,
+        awaits_auction_until=place_from if auction else 0,
     )
     if instrument.goal.timing:
         auctions.point_out_missed_close(desk, instrument, request)
@@ -154,13 +154,13 @@ def place_protection(
     request = desk.emit(
         OrderRequested,
         instrument.name,
-        desk.cause if kind else lot.approval,
+        desk.cause if kind else lot.approval_id,
         instrument=instrument.name,
         side="sell" if lot.side > 0 else "buy",
         order_type="stop" if role == "stop" else "take_profit",
-        quantity=lot.ordered,
+        quantity=lot.ordered_quantity,
         role=role,
-        approval=lot.approval,
+        approval=lot.approval_id,
         trigger_price=price,
         trigger_distance=distance,
         trigger_pct=level.percent,
@@ -173,7 +173,7 @@ def place_protection(
     instrument.orders.protective[request.id] = Order(
         id=request.id,
         params=OrderParams(role, -lot.side),
-        open=lot.ordered,
+        open_quantity=lot.ordered_quantity,
         seq=desk.seq,
         placed_at=desk.now,
         protects=entry,

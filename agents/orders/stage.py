@@ -58,7 +58,7 @@ def on_adjustment(instrument: InstrumentState) -> None:
 
 def on_kill(instrument: InstrumentState) -> None:
     """Give a closing order only the shortest time to fill again, however many have stalled before the kill."""
-    instrument.orders.stalls = 0
+    instrument.orders.stall_count = 0
 
 
 def on_resume(instrument: InstrumentState) -> None:

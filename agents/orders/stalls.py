@@ -30,7 +30,7 @@ def is_watched(desk: Desk, instrument: InstrumentState, order: Order) -> bool:
 
     params = order.params
     if params.role == "exit":
-        return not (params.limit or order.held_until)
+        return not (params.limit or order.awaits_auction_until)
     return params.role == "stop" and order.has_filled
 
 
@@ -43,7 +43,7 @@ def cancel_stalled(desk: Desk, instrument: InstrumentState) -> None:
         return
 
     orders = instrument.orders
-    patience = (PATIENCE_S << min(orders.stalls, MAX_DOUBLINGS)) * NS_PER_S
+    patience = (PATIENCE_S << min(orders.stall_count, MAX_DOUBLINGS)) * NS_PER_S
     for order in (*orders.working.values(), *orders.protective.values()):
         if order.is_canceling or not order.progressed_at:
             continue
@@ -52,5 +52,5 @@ def cancel_stalled(desk: Desk, instrument: InstrumentState) -> None:
             agenda.set_timer(desk, stalls_at, instrument)
         else:
             order.has_stalled = True
-            orders.stalls += 1
+            orders.stall_count += 1
             cancel(desk, instrument, order, STALLED)

@@ -21,7 +21,7 @@ from quorum.agents.policy.rejections import VETOED, Reason, Rejection
 from quorum.agents.risk import decisions
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.state.goals import LegKey, SizedLeg
-from quorum.agents.state.risk import PendingApproval
+from quorum.agents.state.risk import PendingApproval, PendingManualTrade, RiskFileCheck
 from quorum.ledger.money import CENT, COST_STEP, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeRequested
@@ -47,11 +47,11 @@ def obtain(
             return None
         if rejection := _apply_caps(instrument, check, cut):
             return rejection
-        approvals.checks.remove(check)
+        approvals.risk_file_checks.remove(check)
 
     # A person's consent is applied after the caps, or a cap that halves would do so twice.
     if consent := _find(approvals.confirmations, entry):
-        cut.quantity = min(cut.quantity, consent.quantity)
+        cut.quantity = min(cut.quantity, consent.max_quantity)
         approvals.confirmations.remove(consent)
         return cut
     if not needs_person(desk, instrument, entry.leg.side, cut):
@@ -87,7 +87,7 @@ def _without_person(desk: Desk, instrument: InstrumentState, side: int, cut: App
 
 
 def _find(approvals: list[PendingApproval], entry: OrderIntent) -> PendingApproval | None:
-    return next((each for each in approvals if each.leg == entry.leg.key), None) if approvals else None
+    return next((each for each in approvals if each.leg_key == entry.leg.key), None) if approvals else None
 
 
 def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
@@ -99,18 +99,21 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
     # After `_end`, an entry that is still wanted may ask again. `refuse` also drops it from the goal.
     wanted = {leg.key for leg in instrument.goal.entries}
     for pending in list(approvals.confirmations):
-        if pending.leg not in wanted:
+        if pending.leg_key not in wanted:
             _end(desk, instrument, pending, Rejection("a newer proposal takes its place"))
-        elif votes.vetoes(desk, instrument, pending.leg.side):
+        elif votes.vetoes(desk, instrument, pending.leg_key.side):
             _end(desk, instrument, pending, Rejection(VETOED))
-        elif instrument.position_with_entries(pending.leg.side) != pending.adds_to:
+        elif instrument.position_with_entries(pending.leg_key.side) != pending.position_when_asked:
             _end(desk, instrument, pending, Rejection("the position has changed since"))
         elif pending.expires_at <= desk.now:
             refuse(desk, instrument, pending, Rejection("not confirmed in time"))
-    if approvals.manual and approvals.manual[1].expires_at <= desk.now:
-        refuse(desk, instrument, approvals.manual[1], Rejection("not confirmed in time"))
+    if approvals.manual_trade and approvals.manual_trade[1].expires_at <= desk.now:
+        refuse(desk, instrument, approvals.manual_trade[1], Rejection("not confirmed in time"))
     _expire_checks(desk, instrument)
-    for pending in (*awaiting_person(instrument), *(each for each in approvals.checks if not each.is_answered)):
+    for pending in (
+        *awaiting_person(instrument),
+        *(each for each in approvals.risk_file_checks if not each.is_answered),
+    ):
         agenda.set_timer(desk, pending.expires_at, instrument)
 
 
@@ -121,20 +124,20 @@ def _answered_check(
     desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
 ) -> PendingApproval | None:
     """Return the risk file's answer about an entry, or None. Without one, ask as soon as the file is free."""
-    check = _find(instrument.pending.checks, entry)
+    check = _find(instrument.pending.risk_file_checks, entry)
     leg = entry.leg
     name = instrument.name
     if check and check.is_answered:
         # The risk file gets one entry at a time, since each must see those before it. This one's turn is over.
-        if desk.approval_counts.checking == (name, check.id):
+        if desk.risk_state.current_check == (name, check.id):
             _next_turn(desk)
         return check
-    if desk.approval_counts.checking:
+    if desk.risk_state.current_check:
         agenda.postpone(desk, instrument)
         return None
     stop = price_of(entry.stop, leg.price, -leg.side)
     notional = float(cut.quantity * cut.unit)
-    desk.approval_counts.checking = (
+    desk.risk_state.current_check = RiskFileCheck(
         name,
         _request_check(desk, instrument, leg.key, cut.quantity, notional, leg.price, stop),
     )
@@ -153,8 +156,8 @@ def caps_at_stop(
     quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
     notional = float(quantity * valuation.unit_value(desk, instrument, entry))
 
-    checks = instrument.pending.checks
-    check = next((each for each in checks if each.leg == key), None)
+    checks = instrument.pending.risk_file_checks
+    check = next((each for each in checks if each.leg_key == key), None)
     if check is None:
         _request_check(desk, instrument, key, quantity, notional, entry, stop)
         return None
@@ -181,51 +184,53 @@ def _request_check(
     id = desk.emit(CheckRequested, instrument.name, goal, side="buy" if side > 0 else "sell", **params).id
     pending = PendingApproval(
         id=id,
-        leg=key,
-        quantity=quantity,
-        adds_to=instrument.position_with_entries(side),
+        leg_key=key,
+        max_quantity=quantity,
+        position_when_asked=instrument.position_with_entries(side),
         expires_at=expires_at,
-        goal=goal,
+        goal_cause=goal,
     )
-    instrument.pending.checks.append(pending)
+    instrument.pending.risk_file_checks.append(pending)
     agenda.set_timer(desk, expires_at, instrument)
     return id
 
 
 def _expire_checks(desk: Desk, instrument: InstrumentState) -> None:
     """Count the risk file's silence as a refusal, and drop its answers once there is a new bar or a new goal."""
-    for check in list(instrument.pending.checks):
+    for check in list(instrument.pending.risk_file_checks):
         if not check.is_answered and check.expires_at <= desk.now:
             check.is_answered = True
             check.caps = (_SILENCE,)
-            check.bars = instrument.market.bars
+            check.bars_when_answered = instrument.market.bars
             desk.alert(
                 "warning", f"{instrument.name}: more risk is refused, because {_SILENCE.reason}", instrument.name
             )
-        elif check.is_answered and (instrument.market.bars > check.bars or instrument.goal.cause != check.goal):
-            instrument.pending.checks.remove(check)
+        elif check.is_answered and (
+            instrument.market.bars > check.bars_when_answered or instrument.goal.cause != check.goal_cause
+        ):
+            instrument.pending.risk_file_checks.remove(check)
 
 
 def record_check(desk: Desk, instrument: InstrumentState, event: EntryChecked) -> None:
     """Store the result of the user's custom risk checks on an entry, unless it is late or a duplicate."""
-    for check in instrument.pending.checks:
+    for check in instrument.pending.risk_file_checks:
         if check.id == event.request and not check.is_answered:
             check.is_answered = True
             check.caps = event.caps
-            check.bars = instrument.market.bars
+            check.bars_when_answered = instrument.market.bars
             agenda.mark_dirty(desk, instrument)
 
 
 def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: ApprovedSize) -> Rejection | None:
     """Reduce an entry's size to the caps that the user's risk file has answered. Return a denial if nothing is left."""
-    cut.quantity = min(cut.quantity, check.quantity)  # the answer does not cover more than was asked about
+    cut.quantity = min(cut.quantity, check.max_quantity)  # the answer does not cover more than was asked about
     for cap in check.caps:
         if not cap.notional > 0.0:  # also for NaN
             return Rejection("risk rule", cap.check, value=cap.reason)
 
         # The cap also bounds the fill, in case the price rises before it.
         most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))  # 1e18 keeps it finite
-        cut.max_notional = min(cut.max_notional, instrument.position_with_entries(check.leg.side) * cut.unit + most)
+        cut.max_notional = min(cut.max_notional, instrument.position_with_entries(check.leg_key.side) * cut.unit + most)
         notional = cut.quantity * cut.unit
         if notional <= most:
             continue
@@ -244,9 +249,9 @@ def drop_unused_check(desk: Desk) -> None:
 
     It would go stale, and block the checks of other entries.
     """
-    if desk.approval_counts.checking:
-        name, id = desk.approval_counts.checking
-        checks = desk.instruments[name].pending.checks
+    if desk.risk_state.current_check:
+        name, id = desk.risk_state.current_check
+        checks = desk.instruments[name].pending.risk_file_checks
         if all(each.is_answered for each in checks):
             checks[:] = [each for each in checks if each.id != id]
             _next_turn(desk)
@@ -254,7 +259,7 @@ def drop_unused_check(desk: Desk) -> None:
 
 def _next_turn(desk: Desk) -> None:
     """Free the risk file for the next entry, and wake those that have waited for it."""
-    desk.approval_counts.checking = None
+    desk.risk_state.current_check = None
     agenda.retry_postponed(desk)
 
 
@@ -308,20 +313,25 @@ def ask_person(
     agenda.set_timer(desk, expires_at, instrument)
     adds_to = instrument.position_with_entries(leg.side)
     return PendingApproval(
-        id=request.id, leg=leg.key, quantity=quantity, adds_to=adds_to, expires_at=expires_at, proposal=proposal
+        id=request.id,
+        leg_key=leg.key,
+        max_quantity=quantity,
+        position_when_asked=adds_to,
+        expires_at=expires_at,
+        proposal_id=proposal,
     )
 
 
 def hold_manual_trade(instrument: InstrumentState, request: TradeRequested, pending: PendingApproval) -> None:
     """Keep an operator's request until a person answers `pending`. Until then it changes nothing."""
-    instrument.pending.manual = request, pending
+    instrument.pending.manual_trade = PendingManualTrade(request, pending)
 
 
 def manual_trade_of(instrument: InstrumentState, pending: PendingApproval) -> TradeRequested | None:
     """Return the operator's request that waits for this confirmation, or None if it is about the goal's own entry."""
-    if instrument.pending.manual is None:
+    if instrument.pending.manual_trade is None:
         return None
-    request, awaited = instrument.pending.manual
+    request, awaited = instrument.pending.manual_trade
     return request if awaited is pending else None
 
 
@@ -329,7 +339,7 @@ def confirm(instrument: InstrumentState, pending: PendingApproval) -> None:
     """Note that a person has agreed to a trade. A manual trade then no longer waits."""
     pending.is_answered = True
     if manual_trade_of(instrument, pending):
-        instrument.pending.manual = None
+        instrument.pending.manual_trade = None
 
 
 def keep_consent(instrument: InstrumentState, pending: PendingApproval) -> None:
@@ -342,14 +352,16 @@ def not_awaiting_person(instrument: InstrumentState, entries: list[OrderIntent])
     approvals = instrument.pending.confirmations
     for entry in entries:
         if pending := _find(approvals, entry):
-            entry.proposal = pending.proposal
-    return [entry for entry in entries if all(x.is_answered or x.leg.side != entry.leg.side for x in approvals)]
+            entry.proposal = pending.proposal_id
+    return [entry for entry in entries if all(x.is_answered or x.leg_key.side != entry.leg.side for x in approvals)]
 
 
 def awaiting_person(instrument: InstrumentState) -> list[PendingApproval]:
     """Return an instrument's requests for a person's confirmation that have not yet led to an order or ended."""
     approvals = instrument.pending
-    return [*approvals.confirmations, approvals.manual[1]] if approvals.manual else [*approvals.confirmations]
+    return (
+        [*approvals.confirmations, approvals.manual_trade[1]] if approvals.manual_trade else [*approvals.confirmations]
+    )
 
 
 def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, rejection: Rejection) -> None:
@@ -357,13 +369,13 @@ def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, re
     is_about_goal = pending in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
     _end(desk, instrument, pending, rejection)
     if is_about_goal:
-        for leg in [leg for leg in instrument.goal.entries if leg.key == pending.leg]:
+        for leg in [leg for leg in instrument.goal.entries if leg.key == pending.leg_key]:
             drop_leg(desk, instrument, leg)
 
 
 def end_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
     """Cancel an instrument's pending confirmations and custom risk checks. Entries that are still wanted ask again."""
-    instrument.pending.checks.clear()
+    instrument.pending.risk_file_checks.clear()
     for pending in awaiting_person(instrument):
         _end(desk, instrument, pending, Rejection(reason))
 
@@ -372,8 +384,8 @@ def _end(desk: Desk, instrument: InstrumentState, pending: PendingApproval, reje
     """Drop a request for confirmation, and log the rejection of its proposal."""
     if manual_trade := manual_trade_of(instrument, pending):
         request = manual_trade.id
-        instrument.pending.manual = None
+        instrument.pending.manual_trade = None
     else:
         request = instrument.goal.request
         instrument.pending.confirmations.remove(pending)
-    decisions.log_rejection(desk, instrument, pending.proposal, rejection, request, pending.adds_to)
+    decisions.log_rejection(desk, instrument, pending.proposal_id, rejection, request, pending.position_when_asked)

@@ -78,7 +78,7 @@ def expected_cash(desk: Desk) -> Decimal:
             is_purchase = params.role == "entry" and params.side > 0
             if not order.is_canceling and (is_purchase or not level):
                 cash -= _expected_cost(
-                    desk, instrument, params.side * order.open, level or exact(instrument.market.price)
+                    desk, instrument, params.side * order.open_quantity, level or exact(instrument.market.price)
                 )
     return cash
 

@@ -282,7 +282,7 @@ def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderInte
 
 
 def _orders_today(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
-    count = desk.approval_counts.count if desk.now < desk.approval_counts.day_end else 0
+    count = desk.risk_state.entries_today if desk.now < desk.risk_state.day_end else 0
     most = desk.exact["max_orders_per_day"]
     return count < most, most, count
 

@@ -260,11 +260,11 @@ def approve_entry(
 
 def _count_order(desk: Desk) -> None:
     """Count an approved entry towards the limit on orders per day."""
-    counts = desk.approval_counts
+    counts = desk.risk_state
     if desk.now >= counts.day_end:
         counts.day_end = desk.day_end()
-        counts.count = 0
-    counts.count += 1
+        counts.entries_today = 0
+    counts.entries_today += 1
 
 
 def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: bool) -> int:
@@ -320,12 +320,14 @@ def reject(
     # A rejection that only repeats the earlier one is logged once an hour, or once a bar if bars are longer.
     # `logs_from` counts closed bars. A proposal that is already in the log always gets its rejection.
     logs_from = 0
-    if earlier and earlier.cause == goal.cause:
-        logs_from = earlier.reasons.get(rejection.reason, 0)
+    if earlier and earlier.goal_cause == goal.cause:
+        logs_from = earlier.relog_bar_by_reason.get(rejection.reason, 0)
     if instrument.market.bars >= logs_from or entry.proposal or is_final:
         logs_from = instrument.market.bars + retry_bars(desk.bar_s)
         log_rejected_entry(desk, instrument, entry, rejection)
-        instrument.pending.confirmations = [x for x in instrument.pending.confirmations if x.proposal != entry.proposal]
+        instrument.pending.confirmations = [
+            x for x in instrument.pending.confirmations if x.proposal_id != entry.proposal
+        ]
 
     # Some reasons end a new position's signal for good. A vote's stop says nothing against the strategy's signal.
     first_leg = next((leg for leg in goal.entries if leg.side == side), None)
@@ -339,9 +341,9 @@ def reject(
 
     # Otherwise the entry stays wanted. A wait for exits keeps its first start, so that it can time out.
     instrument.deferral = instrument.deferral or Deferral(goal.cause)
-    instrument.deferral.reasons[rejection.reason] = logs_from
+    instrument.deferral.relog_bar_by_reason[rejection.reason] = logs_from
     if when is When.EXIT:
-        instrument.deferral.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+        instrument.deferral.awaits_exits_since = (earlier and earlier.awaits_exits_since) or desk.now
     _plan_retry(desk, instrument, rejection, instrument.deferral)
 
 
@@ -349,13 +351,13 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, w
     """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
     when = proposed_again(rejection.reason)
     if when is When.EXIT:
-        agenda.set_timer(desk, patience_ends(desk, instrument, wait.for_exits_since), instrument)
+        agenda.set_timer(desk, patience_ends(desk, instrument, wait.awaits_exits_since), instrument)
     elif rejection.reason == "stale price":
         instrument.watch_next_price()
     elif rejection.limit == "hours" and instrument.entry_hours:
         agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
     elif when is When.LATER:
-        instrument.watch_close(wait.reasons[rejection.reason])
+        instrument.watch_close(wait.relog_bar_by_reason[rejection.reason])
     elif when is not When.EVENT:
         instrument.watch_next_close()
 
@@ -402,4 +404,4 @@ def patience_ends(desk: Desk, instrument: InstrumentState, since: int) -> int:
 def awaits_exits(desk: Desk) -> bool:
     """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
     waits = (desk.instruments[name].deferral for name in desk.waiting)
-    return any(wait.for_exits_since for wait in waits if wait)
+    return any(wait.awaits_exits_since for wait in waits if wait)

@@ -281,7 +281,7 @@ def _wait_or_cut(
     """
     desk = headroom.desk
     instrument = entry.instrument
-    waits_since = (entry.deferral and entry.deferral.for_exits_since) or desk.now
+    waits_since = (entry.deferral and entry.deferral.awaits_exits_since) or desk.now
 
     # It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
     may_get_more = False

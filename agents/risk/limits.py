@@ -53,9 +53,9 @@ def exposure_of(desk: Desk, instrument: InstrumentState, highest: Decimal = ZERO
         if params.role != "entry":
             continue
         if params.side > 0:
-            long += order.open
+            long += order.open_quantity
         else:
-            short += order.open
+            short += order.open_quantity
         highest = max(highest, params.trigger or params.limit or ZERO)
 
     price = exact(instrument.market.price)
@@ -173,7 +173,7 @@ class Net(Limit):
         instrument = exposure.instrument
 
         # The hedge is the opposite position, less what its working exits will close.
-        exits = (x.open for x in instrument.orders.working.values() if x.params.role == "exit")
+        exits = (x.open_quantity for x in instrument.orders.working.values() if x.params.role == "exit")
         hedge = max(instrument.position_on(-self._side) - sum(exits, ZERO), ZERO)
         return exposure.on(self._side) - hedge * valuation.unit_value(self.desk, instrument, abs(exposure.price))
 

@@ -100,10 +100,10 @@ def oversized(desk: Desk) -> Iterator[InstrumentState]:
     """Yield the instruments whose working entries no longer fit the limits."""
     # All limits are checked each hour, or each bar if bars are longer. Net exposure is checked at every decision,
     # because a hedge may have gone.
-    is_due = desk.now >= desk.approval_counts.review_at
+    is_due = desk.now >= desk.risk_state.next_review_at
     if is_due:
         every = max(RETRY_S, desk.bar_s) * NS_PER_S
-        desk.approval_counts.review_at = (desk.now // every + 1) * every
+        desk.risk_state.next_review_at = (desk.now // every + 1) * every
     elif not desk.limits.max_net_exposure_pct:
         return
 

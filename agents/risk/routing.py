@@ -29,7 +29,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
 
     # A position that has begun here stays here.
     is_entering = any(order.params.role == "entry" for order in instrument.orders.working.values())
-    is_asked = instrument.pending.confirmations or instrument.pending.checks
+    is_asked = instrument.pending.confirmations or instrument.pending.risk_file_checks
     if is_entering or is_asked or instrument.position_on(instrument.goal.side):
         return entries
 

@@ -53,7 +53,7 @@ def on_event(desk: Desk, event: Event) -> None:
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """End an instrument's pending approvals that have timed out, or whose entries are no longer wanted."""
     pending = instrument.pending
-    if pending.confirmations or pending.checks or pending.manual:
+    if pending.confirmations or pending.risk_file_checks or pending.manual_trade:
         approvals.end_obsolete(desk, instrument)
 
 
@@ -65,7 +65,7 @@ def end_wait(desk: Desk, instrument: InstrumentState) -> None:
 
 def on_settings(desk: Desk) -> None:
     """Stop waiting for the user's risk file, which the new settings may have replaced."""
-    desk.approval_counts.checking = None
+    desk.risk_state.current_check = None
 
 
 def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:

@@ -13,48 +13,50 @@ class Balance(Struct, frozen=True, gc=False):
     """The book's cash and realized PnL in one foreign currency. It starts at 0, and keeps what is not converted."""
 
     cash: Decimal = ZERO
-    earned: Decimal = ZERO
-    """Realized PnL less fees that stayed in this currency."""
-    booked: Decimal = ZERO
-    """The same in the book's currency, each amount at the rate of its time."""
+    net_pnl: Decimal = field(default=ZERO, name="earned")
+    """The realized PnL less fees that has stayed in this currency."""
+    net_pnl_in_book_currency: Decimal = field(default=ZERO, name="booked")
+    """`net_pnl` with each amount converted at the rate of its time."""
 
 
 class Purchase(Struct, frozen=True, gc=False):
-    """What an open position in a foreign currency has cost, in that currency and in the book's own."""
+    """What an open position in a foreign currency has cost, in that currency and in the book's."""
 
-    cost: Decimal = ZERO
-    """In the quote currency."""
-    paid: Decimal = ZERO
-    """In the book's currency."""
+    foreign_cost: Decimal = field(default=ZERO, name="cost")
+    cost_in_book_currency: Decimal = field(default=ZERO, name="paid")
 
-    def resized(self, cost: Decimal, rate: Decimal) -> tuple[Purchase, Decimal]:
-        """Return the `Purchase` after its foreign cost changes to `cost`, and the exchange-rate gain that is realized.
+    def resized(self, foreign_cost: Decimal, rate: Decimal) -> tuple[Purchase, Decimal]:
+        """Return the `Purchase` after its foreign cost has changed, and the exchange-rate gain that this realizes.
 
         `rate` is the current exchange rate. The gain is in the book's currency, and is 0 unless the position shrinks.
         """
-        exchanged = converted(subtract(cost, self.cost), rate)
-        if magnitude(cost) >= magnitude(self.cost):
-            return Purchase(cost, add(self.paid, exchanged)), ZERO
-        # What remains keeps its average rate. The gain is the part sold at today's rate, less what it had cost.
-        paid = converted(cost, divide(self.paid, self.cost))
-        return Purchase(cost, paid), subtract(subtract(paid, self.paid), exchanged)
+        cash_spent = converted(subtract(foreign_cost, self.foreign_cost), rate)  # negative for a sale
+        if magnitude(foreign_cost) >= magnitude(self.foreign_cost):
+            return Purchase(foreign_cost, add(self.cost_in_book_currency, cash_spent)), ZERO
+
+        # What remains keeps its average rate. The gain is what the sold share brings at today's rate, less its cost.
+        average_rate = divide(self.cost_in_book_currency, self.foreign_cost)
+        remaining_cost = converted(foreign_cost, average_rate)
+        gain = subtract(subtract(remaining_cost, self.cost_in_book_currency), cash_spent)
+        return Purchase(foreign_cost, remaining_cost), gain
 
 
 class Accounts(Struct):
-    """The book's cash and totals, in its own currency."""
+    """The book's cash and totals, in the book's currency."""
 
     cash: Decimal
     realised: Decimal = ZERO
+    """The realized PnL so far, before fees."""
     fees: Decimal = ZERO
     balances: dict[str, Balance] = {}
-    """By foreign currency."""
+    """The balance in each foreign currency."""
     purchases: dict[str, Purchase] = {}
-    """By instrument, for the foreign positions that were bought with exchanged cash."""
+    """The cost of each foreign position that was bought with exchanged cash, by instrument."""
     fills: SeenFills = field(default_factory=SeenFills)
     payments: SeenFills = field(default_factory=SeenFills)
     checksums: dict[str, int] = {}
-    """By id, the contents of an outside executor's newest fills and payments. The sequencer forgets them sooner."""
+    """The checksums of an outside executor's newest fills and payments, by id. The sequencer forgets them sooner."""
     mark_at: int = 0
-    """Earliest time of the next equity mark; 0 before the first clock event."""
+    """The earliest time at which equity is next marked to market; 0 before the first clock event."""
     wants_mark: bool = True
     """Whether a timer is set for that mark."""

@@ -1,10 +1,10 @@
-"""The desk's record of its orders, and of the part of a position that each entry has opened.
+"""The desk's record of its orders, and of its lots: what each entry has opened.
 
 A side is 1 (buy) or -1 (sell). Quantities have no sign. Times are in ns.
 """
 
 from decimal import Decimal
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct, field
 
@@ -14,14 +14,14 @@ from quorum.schemas.events.execution import OrderRole, Trail
 
 
 class OrderParams(Struct, frozen=True, gc=False):
-    """The role, side and prices of an entry or exit order, but not its quantity. Equal terms are interchangeable."""
+    """An order's role, side and prices, but not its quantity. Orders with equal params are interchangeable."""
 
     role: OrderRole
     side: int
     limit: Decimal | None = None
     trigger: Decimal | None = None
     stop: PriceLevel | None = None
-    """A resting entry is placed again if its stop or its take-profit changes. One at the market is not."""
+    """Only a resting entry has its stop and take-profit here, so that it is placed again if either changes."""
     take_profit: PriceLevel | None = None
 
     def is_entry(self, side: int, limit: Decimal | None, trigger: Decimal | None) -> bool:
@@ -30,13 +30,14 @@ class OrderParams(Struct, frozen=True, gc=False):
 
 
 class Order(Struct, gc=False):
-    """The desk's record of an order that it has requested. It counts as open until the executor reports its end."""
+    """The desk's record of an order that it has requested. The order is working until the executor reports its end."""
 
     id: str
     params: OrderParams = field(name="terms")
-    open: Decimal
+    open_quantity: Decimal = field(name="open")
+    """The quantity that has not filled yet."""
     seq: int
-    """The journal record that has led to it."""
+    """The journal record at which the order was placed."""
     placed_at: int
     protects: str = ""
     """For a stop or a take-profit: the id of its entry."""
@@ -45,20 +46,21 @@ class Order(Struct, gc=False):
     is_accepted: bool = False
     is_canceling: bool = False
     has_filled: bool = False
+    """Whether any of the order has filled."""
     market_price: float = 0.0
     """For an entry or an exit: the last price when it was sent."""
     is_post_only: bool = False
-    held_until: int = 0
-    """For an order in an auction: its `place_from`."""
+    awaits_auction_until: int = field(default=0, name="held_until")
+    """For an order in an auction: when the executor sends it to the venue. It is 0 for any other order."""
     trails: tuple[Trail, ...] = ()
     progressed_at: int = 0
-    """When the user's own executor has last accepted it or filled a part of it; 0 with any other executor."""
+    """When the user's own executor last accepted this closing order or filled some of it; 0 with any other executor."""
     has_stalled: bool = False
-    """Whether it is being canceled because it did not finish closing the position."""
+    """Whether the order is being canceled because it did not finish closing the position."""
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether a stop or a take-profit still stands for its lot. A stalled one does until its cancel is answered."""
+        """Whether this stop or take-profit still protects its lot. A stalled one does until its cancel is answered."""
         return self.has_stalled or not self.is_canceling
 
     def expected_price(self) -> float:
@@ -66,28 +68,37 @@ class Order(Struct, gc=False):
 
         Return 0 for a stop or a take-profit that is still only a distance from a future fill.
         """
-        own = self.level.price if self.level else self.params.trigger or self.params.limit
-        return float(own) if own else self.market_price
+        order_price = self.level.price if self.level else self.params.trigger or self.params.limit
+        return float(order_price) if order_price else self.market_price
 
 
 class Lot(Struct, gc=False):
-    """The part of a position that belongs to one entry order, with its own stop and take-profit."""
+    """What one entry order has opened of a position, with its stop and take-profit."""
 
     side: int
-    ordered: Decimal
+    ordered_quantity: Decimal = field(name="ordered")
     size: float
-    """What `ordered` is in the unit of the targets."""
-    approval: str
+    """`ordered_quantity` in the unit of the targets."""
+    approval_id: str = field(name="approval")
     stop: PriceLevel | None
-    """As it was approved. From the first fill on, it is a price that follows the trade. So is `take_profit`."""
+    """The stop as approved. From the first fill on, it is a price that moves with the trade's. So is `take_profit`."""
     take_profit: PriceLevel | None
-    held: Decimal = ZERO
+    quantity: Decimal = field(default=ZERO, name="held")
+    """The quantity that has filled and has not been closed since."""
     trails: tuple[Trail, ...] = ()
-    """How its stop follows ticks."""
+    """How the stop trails the ticks."""
 
 
-Refused = Literal[OrderRole, "move"]
-"""`move`: a stop or a take-profit that was to replace one which still works."""
+class EndedOrder(NamedTuple):
+    """An order that has ended before it was filled completely."""
+
+    order: Order
+    lot: Lot | None
+    """For an entry: an empty copy of its lot, for a late fill to go into."""
+
+
+BackoffKind = Literal[OrderRole, "move"]
+"""The orders that share a backoff. A `move` is a stop or a take-profit that was to replace one which still works."""
 
 
 class Backoff(Struct, frozen=True):
@@ -95,33 +106,34 @@ class Backoff(Struct, frozen=True):
 
     count: int
     seq: int
-    """The journal record of the last refusal."""
+    """The journal record of the last rejection."""
     until: int
 
 
 class Orders(Struct):
-    """An instrument's open and recently ended orders, and the part of its position from each entry (its lots)."""
+    """An instrument's working and recently ended orders, and its lots."""
 
     working: dict[str, Order] = {}
-    """Entries and exits."""
+    """The working entries and exits, by id."""
     protective: dict[str, Order] = {}
-    """Stops and take-profits."""
+    """The working stops and take-profits, by id."""
     lots: dict[str, Lot] = {}
-    ended: dict[str, tuple[Order, Lot | None]] = {}
+    """The lots, by the id of their entry."""
+    ended: dict[str, EndedOrder] = {}
     """The latest orders that have ended unfilled, in case a fill is reported after that."""
-    backoffs: dict[Refused, Backoff] = {}
-    stalls: int = 0
-    """Number of closing orders that have stalled since the last fill."""
+    backoffs: dict[BackoffKind, Backoff] = {}
+    stall_count: int = field(default=0, name="stalls")
+    """The number of closing orders that have stalled since the last fill."""
 
     def find(self, id: str) -> Order | None:
         """Return the order with this id if it is working or has just ended."""
         if id in self.ended:
-            order, _ = self.ended[id]
-            return order
+            return self.ended[id].order
         return self.working.get(id) or self.protective.get(id)
 
     def has_sibling(self, ended: Order) -> bool:
-        """Return whether another stop or take-profit still protects the same entry as the one that has ended."""
+        """Return whether a stop or take-profit with the same role as the ended one still protects the same entry."""
         return any(
-            x.protects == ended.protects and x.params.role == ended.params.role for x in self.protective.values()
+            order.protects == ended.protects and order.params.role == ended.params.role
+            for order in self.protective.values()
         )

@@ -37,7 +37,7 @@ class Bug(NamedTuple):
 
 def serve_nothing(_instrument, order, wanted):
     """Keep a working entry without taking its quantity from those that are wanted."""
-    decoy = SimpleNamespace(quantity=order.open)
+    decoy = SimpleNamespace(quantity=order.open_quantity)
     wanted.append(decoy)
     return decoy
 

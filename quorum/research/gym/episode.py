@@ -163,7 +163,11 @@ class Observer:
         purchase = desk.accounts.purchases.get(instrument.name)
         with localcontext(CONTEXT):
             held = valuation.position_value(desk, instrument)
-            cost = purchase.paid if purchase else valuation.exchange_rate(desk, instrument) * instrument.position.cost
+            cost = (
+                purchase.cost_in_book_currency
+                if purchase
+                else valuation.exchange_rate(desk, instrument) * instrument.position.cost
+            )
             amounts = map(float, (held, held - cost, held + valuation.cash(desk)))
         return {
             "candles": candles,

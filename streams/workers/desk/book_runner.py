@@ -135,7 +135,7 @@ class BookRunner:
     def awaits_strategy(self) -> bool:
         """Whether the desk waits for an answer of the strategy or the risk file."""
         desk = self.running.desk
-        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.approval_counts.checking is not None)
+        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.risk_state.current_check is not None)
 
     def feed(self, records: Sequence[Event]) -> list[Event]:
         """Process records in order, skipping those already processed, and return the resulting events.

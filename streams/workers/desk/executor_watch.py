@@ -165,7 +165,7 @@ def _end_of(order: OrderRequested) -> int:
 def _guards_position(instrument: InstrumentState, protective: Order) -> bool:
     """Return whether the entry of a stop or a take-profit has filled, and is still held."""
     lot = instrument.orders.lots.get(protective.protects)
-    return bool(lot and lot.held)
+    return bool(lot and lot.quantity)
 
 
 def _is_triggered(instrument: InstrumentState, stop: Order) -> bool:

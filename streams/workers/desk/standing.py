@@ -63,7 +63,7 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
         for order in instrument.orders.protective.values():
             lot = instrument.orders.lots.get(order.protects)
             is_working_stop = order.params.role == "stop" and not order.is_canceling
-            if is_working_stop and order.level and order.level.price and lot and lot.held:
+            if is_working_stop and order.level and order.level.price and lot and lot.quantity:
                 prices.append(order.level.price)
         if not prices:
             continue

@@ -60,8 +60,8 @@ def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
     """Return a position's latest price, and its unrealized profit in the book's currency."""
     # What was bought with exchanged cash counts at what was paid for it, and the rest at the present rate.
     purchase = desk.accounts.purchases.get(instrument.name)
-    exchanged = purchase.cost if purchase else ZERO
-    paid = purchase.paid if purchase else ZERO
+    exchanged = purchase.foreign_cost if purchase else ZERO
+    paid = purchase.cost_in_book_currency if purchase else ZERO
     cost = paid + converted(instrument.position.cost - exchanged, valuation.exchange_rate(desk, instrument))
 
     return PositionValue(

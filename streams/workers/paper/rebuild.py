@@ -54,7 +54,9 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
         held.cost = position.cost
         held.last_fill = f"{book.name}/{holding.name}/{now}"
         held.lots = {
-            id: SimulatedLot(holding.entry_price(), lot.held) for id, lot in lots.items() if lot.held and held.quantity
+            id: SimulatedLot(holding.entry_price(), lot.quantity)
+            for id, lot in lots.items()
+            if lot.quantity and held.quantity
         }
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
     canceled = {id: request.instrument for id, request in requests.items() if id not in state.known}
@@ -68,7 +70,12 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
                 and order.is_accepted
                 and not order.is_canceling
             ):
-                terms = {"quantity": order.open, "trigger_price": price, "trigger_distance": None, "trigger_pct": None}
+                terms = {
+                    "quantity": order.open_quantity,
+                    "trigger_price": price,
+                    "trigger_distance": None,
+                    "trigger_pct": None,
+                }
                 Listing(holding.index, clearing).accept(replace(requests[id], **terms), requests[id].observed_at)
                 held.orders[id].answers = now
             else:

@@ -124,7 +124,7 @@ class Witness:
             case CorporateActionApplied(action="split"):
                 self._split |= self._approvals.keys()
                 self._unfilled |= {
-                    x.id: x.open for x in self.desk.instruments[answer.instrument].orders.working.values()
+                    x.id: x.open_quantity for x in self.desk.instruments[answer.instrument].orders.working.values()
                 }
 
     def _once(self, id: str, message: str) -> None:
@@ -222,7 +222,9 @@ class Witness:
 
     def _check_working(self, *, is_decided: bool) -> None:
         desk = self.desk
-        assert self._unfilled == {x.id: x.open for each in desk.instrument_list for x in each.orders.working.values()}
+        assert self._unfilled == {
+            x.id: x.open_quantity for each in desk.instrument_list for x in each.orders.working.values()
+        }
         if is_decided:
             assert desk.due == desk.now or not desk.dirty, "something is undecided, and no clock event is due"
             for order in map(self._orders.__getitem__, self._unfilled.keys() - self._canceling):

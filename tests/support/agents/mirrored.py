@@ -81,7 +81,7 @@ class Mirrored(Scene):
         """Return the open order of a role that rests at `price`, or else the oldest, with what is left of it."""
         orders = [x for x in self._open() if x.params.role == role]
         found = next((x for x in orders if self.mirror(x.expected_price()) == price), orders[0])
-        return replace(self._request(found.id), quantity=found.open)
+        return replace(self._request(found.id), quantity=found.open_quantity)
 
     def fill(self, role: OrderRole, price: float = 100, quantity: str | None = None) -> None:
         """Fill an order, completely unless a quantity is given."""
@@ -97,7 +97,7 @@ class Mirrored(Scene):
         """Describe the open orders of some roles or of all, as in `entry 5`, `exit 5 at 110` or `stop at 90`."""
         found = set()
         for order in self._open():
-            text = order.params.role if order.protects else f"{order.params.role} {float(order.open):g}"
+            text = order.params.role if order.protects else f"{order.params.role} {float(order.open_quantity):g}"
             if order.protects or order.params.limit or order.params.trigger:
                 text += f" at {self.mirror(order.expected_price()):g}"
             if not roles or order.params.role in roles:
@@ -112,7 +112,7 @@ class Mirrored(Scene):
 
     def total(self, role: OrderRole) -> Decimal:
         """Return the open quantity of all orders of a role."""
-        return sum((x.open for x in self._open() if x.params.role == role), Decimal(0))
+        return sum((x.open_quantity for x in self._open() if x.params.role == role), Decimal(0))
 
     def alerts(self, words: str) -> list[str]:
         """Return the alerts so far that contain these words."""

@@ -48,7 +48,9 @@ BUGS = {
     "last-fill-does-not-end-the-order": Bug(
         "desk", 0, "agents.delivery", "follow_order_end(desk, event)  #", "pass  #"
     ),
-    "canceled-exits-do-not-count": Bug("desk", 0, "agents.orders.reconciliation", "canceling += order.open", "pass"),
+    "canceled-exits-do-not-count": Bug(
+        "desk", 0, "agents.orders.reconciliation", "canceling += order.open_quantity", "pass"
+    ),
     "forgets-contents-at-restart": Bug(
         "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_trusted(line))", "pass"
     ),
@@ -56,7 +58,9 @@ BUGS = {
         "desk", 0, "streams.workers.desk.executor_watch", "found.append((instrument, order))", "pass"
     ),
     "stalled-stops-stay": Bug("desk", 0, "agents.orders.stalls", "and order.has_filled", "and False"),
-    "stalled-exits-stay": Bug("desk", 0, "agents.orders.stalls", "not (params.limit or order.held_until)", "False"),
+    "stalled-exits-stay": Bug(
+        "desk", 0, "agents.orders.stalls", "not (params.limit or order.awaits_auction_until)", "False"
+    ),
     "exit-overtakes-the-stalled-stop": Bug(
         "desk", 0, "agents.orders.reconciliation", "and order.is_relied_on", "and not order.is_canceling"
     ),

@@ -19,7 +19,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert (state.cash, state.equity) == (valuation.cash(desk), valuation.equity(desk))
     assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.instrument_list]
     assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {
-        id: (order.open, order.is_canceling)
+        id: (order.open_quantity, order.is_canceling)
         for each in desk.instrument_list
         for id, order in (each.orders.working | each.orders.protective).items()
     }

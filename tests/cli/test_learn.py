@@ -13,6 +13,7 @@ from quorum.schemas.events.lessons import LessonProposed
 from tests.support.api.serving import serving
 from tests.support.cli.commands import SESSION, quorum, refusal
 from tests.support.replay.archives import BTC, archive, bar
+from tests.support.runs.caveats import caveat_codes
 
 pytestmark = pytest.mark.slow
 BOOK = f"""\
@@ -50,7 +51,7 @@ def test_the_printed_lesson_can_be_pasted_into_the_book(folder: Path) -> None:
     result = quorum("control", "learn", folder / "plain.yaml")
     assert "hours=08-12: proposed" in result.out, result
     run = replayed(folder, "pasted", result.out[result.out.index("lessons:") :], "--no-report", "--to", "2017-07-20")
-    assert "the result is too good" in (run / "summary.json").read_text()
+    assert "lessons" in caveat_codes(json.loads((run / "summary.json").read_text()))
     assert json.loads(quorum("control", "pending", run, "--kind", "lesson", "--json").out)["win_rates"][0]["rate"] == 1
     assert "Too few trades" in quorum("control", "learn", run).out
 

@@ -13,6 +13,7 @@ from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.shared_data import SharedData
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.runs.caveats import caveat_codes
 
 COIN = "BTC/USD@x"
 START = "2024-01-16"
@@ -76,7 +77,7 @@ def test_a_split_around_the_start_is_no_crash(tmp_path: Path, start: str, calend
 
 def test_too_few_earlier_bars_are_a_caveat(book: Path) -> None:
     write_book(book.parent, [COIN], strategy={"rule": "ema_cross"})
-    assert "too few bars before" in str(summary_of(book, "--from", START)["caveats"])
+    assert "cold_start" in caveat_codes(summary_of(book, "--from", START))
 
 
 @pytest.mark.parametrize("every", [2, 3, 4, 5, 10, 22, 65])

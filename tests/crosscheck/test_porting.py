@@ -138,7 +138,7 @@ def test_weeks_that_pandas_labels_by_their_sundays_end_there(zone: str | None) -
     run = quorum.backtest(bars=bars, signal=bars.Close > 0)
     (fill,) = run.fills.to_pylist()
     assert f"{fill['timestamp']:%F}" == "2023-01-09"
-    assert "last days of their weeks" in run.caveats[0]
+    assert (run.caveats[0].code, run.caveats[0].values) == ("sunday_labels", {"which": "last"})
 
 
 @pytest.mark.parametrize(

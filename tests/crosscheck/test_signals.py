@@ -132,7 +132,8 @@ def test_an_instrument_without_a_bar_on_the_day_still_gets_its_weight() -> None:
 
 
 def test_a_weight_before_a_listing_is_named() -> None:
-    assert "T has a weight on 2023-03-06" in api.backtest(bars=STOCKS, weights=WEIGHTS.fillna(0.1)).caveats[0]
+    caveat = api.backtest(bars=STOCKS, weights=WEIGHTS.fillna(0.1)).caveats[0]
+    assert (caveat.code, caveat.values["symbol"], caveat.values["label"][:10]) == ("unlisted_weight", "T", "2023-03-06")
 
 
 def test_each_instrument_follows_its_own_signal() -> None:

@@ -22,6 +22,7 @@ from tests.support.agents.scene import Scene
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_text, summary_of, write_book
 from tests.support.replay import venue
+from tests.support.runs.caveats import caveat_codes, caveat_instruments
 
 STOCK = "ACME/USD@x"
 OTHER = "ELSE/USD@x"
@@ -141,21 +142,21 @@ def test_a_day_trader_on_daily_bars_holds_from_open_to_close(tmp_path: Path) -> 
     import_steps(tmp_path, JANUARY[:4])
     book = book_on(tmp_path, "XNYS", strategy={"flat_before_close_min": 5})
     assert [price for _, price in fills_of(book)] == [102, 103, 104, 105, 106, 107]
-    assert "over a close" not in str(summary_of(book)["caveats"])
+    assert "not_flat" not in caveat_codes(summary_of(book))
 
 
 def test_a_day_trader_who_cannot_get_out_is_warned(tmp_path: Path) -> None:
     rows = (f"{at},100,100,100,100,{0 if '15:30' in at else 1e9}\n" for at in JULY_HOURS)
     import_text(tmp_path, STOCK, "date,open,high,low,close,volume\n" + "".join(rows))
     book = book_on(tmp_path, "XNYS", strategy={"flat_before_close_min": 5}, **HOURLY)
-    assert f"{STOCK} (2024-07-02): a position stayed open" in str(summary_of(book)["caveats"])
+    assert caveat_instruments(summary_of(book), "not_flat") == {STOCK: "2024-07-02"}
 
 
 def test_a_price_outside_the_sessions_fills_nothing_and_is_named(tmp_path: Path) -> None:
     import_steps(tmp_path, JANUARY)
     book = book_on(tmp_path, "XNYS", calendars={"XNYS": {"holidays": ["2024-01-11", "2024-01-12"]}})
     assert fills_of(book) == [("01-16 14:30", 106)]
-    assert f"{STOCK} (2024-01-11 and 1 more): prices outside" in str(summary_of(book)["caveats"])
+    assert caveat_instruments(summary_of(book), "outside_sessions") == {STOCK: "2024-01-11 and 1 more"}
 
 
 CME_HOURS = [str(datetime(2024, 1, 7, 23, tzinfo=UTC) + timedelta(hours=n)) for n in range(47)]

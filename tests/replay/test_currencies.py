@@ -21,6 +21,7 @@ from quorum.schemas.events.execution import OrderFilled, forced_by
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import import_bars, summary_of, write_book
 from tests.support.replay.currencies import DAYS, SONY, YEN, import_lean, in_yen, logged
+from tests.support.runs.caveats import caveat_instruments
 
 
 @pytest.mark.parametrize(
@@ -69,7 +70,7 @@ def test_a_missing_rate_names_the_pair(tmp_path: Path) -> None:
 
 def test_an_old_rate_opens_nothing_and_is_said(tmp_path: Path) -> None:
     book = in_yen(tmp_path, [100] * 3, [1000] * 15 + [1001] * 5, "LONG if bar.close > 1000 else FLAT")
-    assert "USD/JPY@fx (after 2024-01-03): the exchange rate is missing" in str(summary_of(book)["caveats"])
+    assert caveat_instruments(summary_of(book), "no_exchange_rate") == {"USD/JPY@fx": "after 2024-01-03"}
     refused = {(each.reason, each.value) for each in logged(tmp_path, "risk-decisions", TradeRejected)}
     assert (refused, logged(tmp_path, "journal", OrderFilled)) == ({("no exchange rate", "USD/JPY@fx")}, [])
 

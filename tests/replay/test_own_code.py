@@ -28,6 +28,7 @@ from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 from tests.support.replay.archives import archive
 from tests.support.replay.forging import seal
+from tests.support.runs.caveats import caveat_codes
 from tests.support.simulation.hostile import Run, Scenario
 from tests.support.simulation.live import LiveHost
 
@@ -199,7 +200,7 @@ def test_only_an_outsiders_targets_are_reused(tmp_path: Path, topic: str, late_s
         event = TargetsStated(id=str(day), key=name, occurred_at=now, observed_at=now, targets=targets, saw=900 + day)
         rows.append((event.id, name, now, now, encode(event)))
     archive(tmp_path / "archive", **{topic: rows})
-    assert "could not react" in str(summary_of(book)["caveats"])
+    assert "external_targets" in caveat_codes(summary_of(book))
     assert [each.price for each in RunDir(run).events(JOURNAL, OrderFilled)] == prices
     assert "2 answers of an external strategy" in str(audit(run).proven)
 

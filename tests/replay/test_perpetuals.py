@@ -19,6 +19,7 @@ from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
 from tests.support.cli.commands import quorum, refusal
+from tests.support.runs.caveats import caveat_values
 from tests.support.streams.paper_topics import Topics
 from tests.support.streams.papers import History, progress_of
 
@@ -100,7 +101,8 @@ def test_missing_rates_count_from_the_fill_and_not_from_the_close_of_its_bar(tmp
     (tmp_path / "book.yaml").write_text(BOOK.replace("3600", "86400"))
     succeed("import", "bars", tmp_path / "bars.csv", "--instrument", PERP, "--into", tmp_path / "archive")
     succeed("replay", tmp_path / "book.yaml", "--out", tmp_path / "run")
-    assert "held, first at 2024-01-05 08:00" in (tmp_path / "run/summary.json").read_text()
+    summary = json.loads((tmp_path / "run/summary.json").read_text())
+    assert caveat_values(summary, "no_funding")["at"].startswith("2024-01-05 08:00")
 
     (tmp_path / "rates.csv").write_text("ts,rate\n" + "".join(f"{START + n * 8 * HOUR},0.0001\n" for n in range(16)))
     succeed("import", "funding", tmp_path / "rates.csv", "--instrument", PERP, "--into", tmp_path / "archive")

@@ -12,6 +12,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested, forced_
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 from tests.support.replay.currencies import logged
+from tests.support.runs.caveats import caveat_instruments
 
 OIL = {
     "id": "CL/USD@cme",
@@ -61,7 +62,8 @@ def test_a_future_that_is_paid_in_full_is_liquidated_below_zero(oil: Path) -> No
 
 def test_nothing_is_opened_below_zero_and_the_result_says_so(oil: Path) -> None:
     summary, fills = replayed(oil, "LONG if bar.close < 0 else FLAT", OIL)
-    assert (fills, "(2020-04-18): prices were below zero" in str(summary["caveats"])) == ([], True)
+    assert fills == []
+    assert list(caveat_instruments(summary, "negative_future").values()) == ["2020-04-18"]
 
 
 def test_a_market_that_is_always_below_zero_gets_a_book_and_a_report(tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ def expected(*trades: tuple[int, str, np.ndarray]) -> list[tuple[str, str, float
 def test_a_book_trades_when_it_says(at: str, delay: int, prices: np.ndarray) -> None:
     run = replayed(rule(lambda bar, last: float(bar.day in (20, 21))), execution={"at": at})
     assert fills(run) == expected((5 + delay, "buy", prices), (7 + delay, "sell", prices))
-    assert any("optimistic" in each for each in run.caveats) == (at == "same_close")
+    assert any(each.code == "same_close" for each in run.caveats) == (at == "same_close")
 
 
 @pytest.mark.parametrize("first", [None, "open"])

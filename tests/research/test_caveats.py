@@ -54,8 +54,7 @@ def test_caveats_on_frames_are_the_same_wherever_they_are_shown() -> None:
     signal = pa.table({"date": DAYS[:11], "signal": [*LOSS_THEN_OPEN, 1]})  # a row more than the bars
     run = run_of([100, 100, 99, 98, 98, 98, 105, 112, 120, 130], signal=signal, report=True)
     outside, still_open = run.caveats
-    assert "outside the time of the bars" in outside
-    assert "still open" in still_open
+    assert (outside.code, still_open.code) == ("unused_labels", "open_trades")
 
     remarks = remarks_of(run.summary)
     assert (*remarks.caveats, *remarks.other_caveats) == run.caveats == Run(run.folder).caveats
@@ -70,7 +69,7 @@ def test_the_doubt_about_fills_is_among_the_caveats() -> None:
     bars = pa.table({"date": DAYS[:10], **{name: [price] * 10 for name, price in prices.items()}})
     rule = columns(lambda close: {"entries": close > 0, "stop": close - 1}, frame="numpy")
     run = backtest(bars=bars, rule=rule, venue=FREE)
-    assert "With pessimistic fills" in run.caveats[0]
+    assert run.caveats[0].code == "pessimistic"
     assert json.loads((run.folder / "summary.json").read_text())["caveats"] == list(run.caveats)
 
 

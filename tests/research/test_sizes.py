@@ -184,7 +184,7 @@ def test_a_gap_borrows_nothing(venue: dict[str, int]) -> None:
 @pytest.mark.parametrize(("opening", "count"), [(105, 0), (125, 1)])
 def test_only_a_large_cut_gets_a_caveat(opening: int, count: int) -> None:
     run = replayed(answering([LONG]), [100, opening, opening])
-    said = [each for each in run.caveats if "for lack of cash" in each]
+    said = [each for each in run.caveats if each.code == "lacked_cash"]
     assert len(said) == count
     assert all("A/USD@x on 2024-03-02" in each for each in said)
 

@@ -12,6 +12,7 @@ from quorum.books.files import load_book
 from quorum.user_code.code import read_code
 from quorum.user_code.trust import is_trusted
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
+from tests.support.runs.caveats import caveat_codes
 
 PAGE = (ROOT / "docs" / "strategies.md").read_text()
 RULES = [
@@ -95,7 +96,7 @@ def test_a_failing_rule_ends_the_replay_with_bar_and_line() -> None:
 def test_a_run_says_that_an_open_position_was_not_resized() -> None:
     Path("rsi.py").write_text(RULES[0].replace("return LONG", "return 1 if last else 0.5"))
     Path("rsi.yaml").write_text(BOOK + "risk: {max_orders_per_day: 1}\n")
-    assert "wider stops that risk refused because" in str(replay()["caveats"])
+    assert "refused_entries" in caveat_codes(replay())
 
 
 @pytest.mark.slow

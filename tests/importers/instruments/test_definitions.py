@@ -20,6 +20,7 @@ from quorum.importers.instruments.trading_hours import calendar_at
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates
 from tests.support.importers.instruments.user import FREE, JUNE, User, bars, sessions
+from tests.support.runs.caveats import caveat_values
 
 RATES = "calc_time,funding_interval_hours,last_funding_rate\n" + "".join(
     f"{1717372800000 + n * 28_800_000},8,0.001\n" for n in range(30)
@@ -203,7 +204,7 @@ def test_a_foreign_stock_needs_its_pair_and_is_converted_by_it(user: User) -> No
     assert [each.traded for each in user.new().instruments] == [True, True, False]
     run = user.replay(*FREE)
     assert ({each["instrument"] for each in run["fills"]}, run["end_equity"]) == ({"9999.T@file", "ABC@file"}, 100_000)
-    assert any(each.startswith("ABC@file: the currency is unknown") for each in run["caveats"])
+    assert caveat_values(run, "unknown_currency")["instruments"] == "ABC@file"
     alone = user.new("LONG", "--instrument", "9999.T@file", "--set", "currency=USD")
     assert [each.id for each in alone.instruments] == ["9999.T@file", "JPY=X@file"]
 

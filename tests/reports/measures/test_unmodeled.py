@@ -13,6 +13,7 @@ from quorum.replay.settings import BacktestOptions
 from quorum.schemas.currencies import currency_of
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.support.runs.caveats import caveat_codes, caveat_instruments, caveat_values
 
 STOCK = "ACME/USD@us"
 OTHER = "ELSE/USD@us"
@@ -30,10 +31,9 @@ VOTING: dict[str, Any] = {
 }
 
 
-def caveat(book: Path, words: str, *options: str) -> str:
-    """Return the one caveat with these words."""
-    (found,) = [each for each in summary_of(book, *options)["caveats"] if words in each]
-    return str(found)
+def named(book: Path, code: str, *options: str) -> dict[str, str]:
+    """Replay a book, and return the instruments of its caveat with this code, each with its detail."""
+    return caveat_instruments(summary_of(book, *options), code)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **ch
 def test_news_after_the_close_is_refused_as_look_ahead(tmp_path: Path, tone: str) -> None:
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T22:00Z", tone)
     assert "`calendar`" in refusal("replay", book, "--out", tmp_path / "run")
-    assert caveat(book, "can look ahead", "--allow", "look_ahead").startswith(f"{STOCK} (2024-03-07")
+    assert named(book, "look_ahead", "--allow", "look_ahead")[STOCK].startswith("2024-03-07")
 
 
 def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_path: Path) -> None:
@@ -87,43 +87,46 @@ def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_p
 def test_an_order_after_the_last_bar_is_not_blamed_on_the_volume(tmp_path: Path) -> None:
     import_bars(tmp_path, COIN, EVERY_DAY, [*FLAT[1:], 101.0])
     book = write_book(tmp_path, [COIN], "LONG if bar.close > 100 else FLAT")
-    assert "data ended before" in caveat(book, "No trade")
+    assert "data ended before" in caveat_values(summary_of(book), "no_trade")["why"]
 
 
 def test_a_vote_that_takes_minutes_is_said_to_miss_the_open(tmp_path: Path) -> None:
     slow = {"models": {"vader": {"kind": "vader", "latency_ms": 120_000}}, "text": {"window_min": 1440}}
     scheduled = {"analysts": VOTING["analysts"] | {"on_news": False, "deadline_s": 300}}
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T23:50Z", "great excellent", **slow, **scheduled)
-    assert caveat(book, "miss the open").startswith(f"{STOCK} (2024-03-08")
-    assert "look ahead" not in str(summary_of(book)["caveats"])
+    assert named(book, "missed_open")[STOCK].startswith("2024-03-08")
+    assert "look_ahead" not in caveat_codes(summary_of(book))
 
 
-@pytest.mark.parametrize(("after", "log"), [(14.5, "full"), (1010, "decisions"), (66, "none")])
-def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
+@pytest.mark.parametrize(
+    ("after", "log", "code"), [(14.5, "full", "split"), (1010, "decisions", "split"), (66, "none", "possible_split")]
+)
+def test_a_split_is_named(tmp_path: Path, after: float, log: str, code: str) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [after] * 4)
-    found = caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log, "--allow", "split")
-    assert found.startswith(f"{STOCK} (")
-    assert "2024-03-12)" in found
+    found = named(write_book(tmp_path, [STOCK]), code, "--log", log, "--allow", "split")
+    assert found[STOCK].endswith("2024-03-12")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "times", "bar_days", "after"),
+    ("name", "times", "bar_days", "after", "code"),
     [
-        ("COP/USD@us", WEEKDAYS, 1, "25,25,25,25"),
-        (STOCK, WEEKDAYS, 1, "50,54,50,54"),
-        (STOCK, WEEKDAYS, 1, "80,80,80,80"),
-        (STOCK, dates("2024-03-04", 10, 7), 7, "100,100,25,25"),
+        ("COP/USD@us", WEEKDAYS, 1, "25,25,25,25", "split"),
+        (STOCK, WEEKDAYS, 1, "50,54,50,54", "split"),
+        (STOCK, WEEKDAYS, 1, "80,80,80,80", "possible_split"),
+        (STOCK, dates("2024-03-04", 10, 7), 7, "100,100,25,25", "split"),
     ],
     ids=["a ticker like a currency", "with a move on the day", "5 for 4", "inside a week"],
 )
-def test_other_splits_are_named(tmp_path: Path, name: str, times: list[str], bar_days: int, after: str) -> None:
+def test_other_splits_are_named(
+    tmp_path: Path, name: str, times: list[str], bar_days: int, after: str, code: str
+) -> None:
     close = after.rpartition(",")[2]
     prices = ["100,100,100,100"] * 6 + [after] + [",".join([close] * 4)] * 3
     rows = "".join(f"{at},{bar},1e9\n" for at, bar in zip(times, prices, strict=True))
     import_text(tmp_path, name, f"date,open,high,low,close,volume\n{rows}")
     book = write_book(tmp_path, [name], features={"bar_s": bar_days * 86_400})
-    assert caveat(book, "a split", "--allow", "split").startswith(name)
+    assert name in named(book, code, "--allow", "split")
 
 
 def test_a_gap_that_closes_on_the_same_day_is_no_split(tmp_path: Path) -> None:
@@ -139,8 +142,8 @@ def test_a_gap_that_closes_on_the_same_day_is_no_split(tmp_path: Path) -> None:
 def test_an_exit_that_never_fills_is_named(tmp_path: Path, side: str, volume: float, is_stuck: bool) -> None:
     rows = "".join(f"{at},100,100,100,100,{1e9 if n < 3 else volume}\n" for n, at in enumerate(EVERY_DAY))
     import_text(tmp_path, COIN, f"date,open,high,low,close,volume\n{rows}")
-    found = summary_of(write_book(tmp_path, [COIN], f"{side} if bar.time < 1709683200 else FLAT"))["caveats"]
-    assert any(each.startswith(f"{COIN} (since 2024-03-06): an exit") for each in found) == is_stuck
+    book = write_book(tmp_path, [COIN], f"{side} if bar.time < 1709683200 else FLAT")
+    assert named(book, "stuck_exit") == ({COIN: "since 2024-03-06"} if is_stuck else {})
 
 
 MONTHS: dict[str, Any] = {"features": {"bar_s": 31 * 86_400}, "risk": {"max_price_age_s": 70 * 86_400}}
@@ -172,8 +175,7 @@ def test_weeks_that_end_on_different_days_are_named(tmp_path: Path, first: str, 
     import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT, *NO_CALENDAR)
     import_bars(tmp_path, OTHER, dates(first, 10, 7), FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK, OTHER], features={"bar_s": 7 * 86_400}, risk={"order_pct": 10})
-    caveats = summary_of(book, "--allow", "offset_bars")["caveats"]
-    assert any(each.startswith(f"{OTHER}: the bars close") for each in caveats) == is_offset
+    assert list(named(book, "offset_bars", "--allow", "offset_bars")) == [OTHER] * is_offset
 
 
 @pytest.mark.parametrize(("name", "first", "periods"), [(STOCK, "2024-01-05", 252), (COIN, "2024-01-01", 365)])
@@ -203,7 +205,7 @@ def test_news_in_a_bar_that_outlasts_the_session_is_named(tmp_path: Path, clock:
     changes = VOTING | {"features": VOTING["features"] | {"bar_s": 3600}, "mark_every_min": 60}
     summary = summary_of(write_book(tmp_path, [STOCK], **changes), "--allow", "look_ahead")
     assert summary["open_trades"]
-    assert any(each.startswith(f"{STOCK} (2024-03-04): votes") for each in summary["caveats"]) == may_look_ahead
+    assert caveat_instruments(summary, "look_ahead") == ({STOCK: "2024-03-04"} if may_look_ahead else {})
 
 
 def test_a_sweep_has_the_caveats_of_its_runs(tmp_path: Path) -> None:
@@ -244,7 +246,7 @@ def test_a_short_currency_pair_borrows_nothing_but_may_lack_a_swap(tmp_path: Pat
 def test_a_new_year_without_a_calendar_is_no_hole(tmp_path: Path, resumed: str, *, is_hole: bool) -> None:
     days = dates("2024-02-02", 5, weekdays=True) + dates(resumed, 5, weekdays=True)
     import_bars(tmp_path, STOCK, days, FLAT, *NO_CALENDAR)
-    assert ("time without prices" in str(summary_of(write_book(tmp_path, [STOCK]))["caveats"])) == is_hole
+    assert ("hole" in caveat_codes(summary_of(write_book(tmp_path, [STOCK])))) == is_hole
 
 
 @pytest.mark.parametrize(("thin_bars", "is_named"), [(1, False), (3, True)])
@@ -271,14 +273,14 @@ def test_the_volume_of_a_coin_from_yahoo_is_money_whatever_its_file_is_called(tm
 def test_prices_that_end_early_are_named(tmp_path: Path, wants: str, is_open: bool) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS[:3], FLAT)
     import_bars(tmp_path, OTHER, WEEKDAYS[:8], FLAT)  # a day more, and the first is taken as delisted
-    found = caveat(write_book(tmp_path, [STOCK, OTHER], wants, risk={"order_pct": 10}), "prices end")
-    assert found.startswith(f"{STOCK} (2024-03-06{', with a position open' * is_open}):")
+    found = named(write_book(tmp_path, [STOCK, OTHER], wants, risk={"order_pct": 10}), "prices_ended")
+    assert found == {STOCK: "2024-03-06" + ", with a position open" * is_open}
 
 
 def test_a_year_without_prices_is_named(tmp_path: Path) -> None:
     import_bars(tmp_path, STOCK, [*WEEKDAYS[:3], "2025-03-05"], FLAT)
     book = write_book(tmp_path, [STOCK], "SHORT", periods_per_year=252)
-    assert caveat(book, "without prices").startswith(f"{STOCK} (after 2024-03-06)")
+    assert named(book, "hole") == {STOCK: "after 2024-03-06"}
 
 
 def test_the_rate_for_a_borrowed_coin_is_named(tmp_path: Path) -> None:
@@ -297,9 +299,9 @@ def test_an_instrument_that_cannot_be_traded_is_named(tmp_path: Path, bars: str,
     if bars:
         import_text(tmp_path, OTHER, "date,open,high,low,close,volume\n" + "".join(f"{x},{bars}\n" for x in WEEKDAYS))
     whole = [{"id": each, "lot_size": 1, "volume": "units"} for each in (STOCK, OTHER)]
-    found = caveat(write_book(tmp_path, [], instruments=whole, risk={"order_pct": 10}), "never traded")
-    assert found.startswith(OTHER)
-    assert why in found
+    found = named(write_book(tmp_path, [], instruments=whole, risk={"order_pct": 10}), "untraded")
+    assert list(found) == [OTHER]
+    assert why in found[OTHER]
 
 
 def test_a_price_of_minus_one_is_refused_or_named(tmp_path: Path) -> None:
@@ -307,16 +309,16 @@ def test_a_price_of_minus_one_is_refused_or_named(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="1 of 7 rows would be lost"):
         import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes)
     import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes, "--max-lost-pct", "30")
-    assert caveat(write_book(tmp_path, [STOCK]), "below zero").startswith(f"{STOCK} (2024-03-12)")
+    assert named(write_book(tmp_path, [STOCK]), "dropped_prices") == {STOCK: "2024-03-12"}
 
 
 def test_an_entry_that_expires_over_a_holiday_is_named(tmp_path: Path) -> None:
     import_bars(tmp_path, STOCK, [*WEEKDAYS[:5], *WEEKDAYS[6:]], FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk={"max_price_age_s": 172_800})
-    assert "while the market was closed" not in str(summary_of(book)["caveats"])  # one at the market stands
+    assert not named(book, "expired_while_closed")  # one at the market stands
     risk = {"max_price_age_s": 172_800, "collar_last_bps": 500}
     book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk=risk)
-    assert caveat(book, "while the market was closed").startswith(STOCK)
+    assert STOCK in named(book, "expired_while_closed")
 
 
 def hourly(folder: Path, times: list[str], hours: dict[str, Any], parameters: str = "") -> Path:
@@ -328,14 +330,14 @@ def hourly(folder: Path, times: list[str], hours: dict[str, Any], parameters: st
 def test_a_position_over_an_early_close_is_named(tmp_path: Path) -> None:
     times = [f"2024-07-0{day} {hour}:00-04:00" for day in (3, 5) for hour in (10, 11, 12)]
     hours = {"zone": "America/New_York", "sessions": ["09:30-16:00"], "early_closes": {"2024-07-03": "13:00"}}
-    assert caveat(hourly(tmp_path, times, hours), "early close").startswith(f"{STOCK} (2024-07-03)")
+    assert named(hourly(tmp_path, times, hours), "early_close") == {STOCK: "2024-07-03"}
 
 
 @pytest.mark.parametrize(("session", "is_cut"), [("17:00-16:00", True), ("08:30-15:00", False)])
 def test_days_that_cut_a_session_are_named(tmp_path: Path, session: str, is_cut: bool) -> None:
     times = [f"2024-01-0{day}T{hour:02}:00Z" for day in (8, 9) for hour in range(22)]
     book = hourly(tmp_path, times, {"zone": "America/Chicago", "sessions": [session]}, 'day=close.every("1d")')
-    assert any(each.startswith(f"{STOCK}: days and weeks") for each in summary_of(book)["caveats"]) == is_cut
+    assert list(named(book, "utc_days")) == [STOCK] * is_cut
 
 
 def test_a_coin_that_halves_and_is_shorted_on_news_gets_no_caveat(tmp_path: Path) -> None:
@@ -424,4 +426,4 @@ def test_holidays_and_nights_are_no_gaps(tmp_path: Path, clocks: list[str], miss
 def test_long_holidays_are_no_hole_in_the_prices(tmp_path: Path, resumed: str, *, is_hole: bool) -> None:
     days = dates("2024-02-02", 5, weekdays=True) + dates(resumed, 5, weekdays=True)
     import_bars(tmp_path, STOCK, days, FLAT, "--define", "calendar=XSHG")
-    assert ("time without prices" in str(summary_of(write_book(tmp_path, [STOCK]))["caveats"])) == is_hole
+    assert ("hole" in caveat_codes(summary_of(write_book(tmp_path, [STOCK])))) == is_hole

@@ -158,7 +158,7 @@ def test_a_series_that_just_misses_a_rebalance_is_named(
     friday = week()["Date"][4:5]  # New York closes at 21:00 UTC
     dated = pa.table({"date": friday, "known_at": friday + np.timedelta64(hour, "h"), "value": [1]})
     run = api.backtest(bars=week(), rule=weights, series={"weight": dated}, out="run")
-    is_named = any("just missed a rebalance, first that of 2024-03-08" in each for each in run.caveats)
+    is_named = any(each.code == "series_late" and each.values["at"].startswith("2024-03-08") for each in run.caveats)
     assert (is_named, len(run.fills)) == ((True, 0) if hour == 22 else (False, 1))
     assert quorum("audit", "run").code == 0
 

@@ -190,10 +190,14 @@ def test_one_warning_has_all_caveats(tmp_path: Path, monkeypatch: pytest.MonkeyP
     rule = columns(lambda close: {"short_entries": close == 100, "stop": close + 10}, frame="numpy")
     with pytest.warns(CaveatWarning) as caught:
         run = backtest(bars=bars, rule=rule)
-    ((stop, closes, levels, *_),) = (str(each.message).splitlines() for each in caught)
-    assert stop.startswith("The function's `stop` changed during trades")
+    stop, closes, levels, *_ = run.caveats
+    assert (len(caught), stop.code, stop.values, levels.code) == (
+        1,
+        "fixed_levels",
+        {"columns": "`stop`"},
+        "blind_levels",
+    )
     assert 'execution={"at": "same_close"}' in closes
-    assert "stops and limits saw no price" in levels
     assert str(caught[0].message).splitlines() == list(run.caveats)
     assert "caveats about the columns" in " ".join(quorum("audit", run.folder).out.split())
 

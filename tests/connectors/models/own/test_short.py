@@ -73,8 +73,9 @@ def test_a_run_that_begins_in_the_training_period_says_so(tmp_path: Path, start:
     settings = read_settings(EXAMPLES / "btc.yaml")
     settings["models"]["trend"] = {"kind": "local", "weights": str(path)}
     book = build_book(settings, EXAMPLES / "btc.yaml")
-    caveats = " ".join(map(str, of_trading(book, TradingWatch(), 0, None, (start, AT + 10))))
-    assert ("'trend' was trained on data until 2024-01-01 00:00" in caveats) == is_warned
+    caveats = of_trading(book, TradingWatch(), 0, None, (start, AT + 10))
+    warnings = [caveat.values for caveat in caveats if caveat.code == "look_ahead"]
+    assert warnings == [{"model": "trend", "until": "2024-01-01 00:00:00"}] * is_warned
 
 
 def test_the_example_asks_a_server_the_same_prompt(monkeypatch: pytest.MonkeyPatch) -> None:

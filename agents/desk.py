@@ -19,9 +19,9 @@ from quorum.agents.state.consensus import Voting
 from quorum.agents.state.goals import LatestSignals, ReceivedTargets, StatedTarget
 from quorum.agents.state.ingestion import LiveBar, Texts
 from quorum.agents.state.memory import Memory
+from quorum.agents.state.recent_ids import RecentInputs
 from quorum.agents.state.risk import RiskState
 from quorum.agents.state.rollout import RolloutState
-from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.rates import Rates
@@ -35,7 +35,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
 
-STORED_AS = {"risk_state": "approval_counts", "deferral": "held_back"}
+STORED_AS = {"recent_inputs": "seen", "risk_state": "approval_counts", "deferral": "held_back"}
 """The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
 _ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
 
@@ -52,7 +52,7 @@ class Desk:
     seq: int
     cause: str
     """Id of the last journal record other than market data."""
-    seen: SeenEntries
+    recent_inputs: RecentInputs
     bars_due_at: int
     """While some bars of this moment are missing: when to look for them again. The timers wait until then."""
     priced_seq: int
@@ -157,10 +157,10 @@ class Desk:
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
 
         # Caches
-        self.last_equity = 0, ZERO
-        """The journal record at which equity was last added up, and the sum."""
-        self._equal_share = -1, 0.0
-        """The time at which the symbols were last counted, and the share of each."""
+        self.cached_equity = ZERO
+        self.equity_cached_at_seq = 0
+        self._cached_equal_share_pct = 0.0
+        self._equal_share_cached_at = -1
         self._derived: dict[object, Any] = {}
         self._author = f"{book.name}/desk"
 
@@ -172,7 +172,7 @@ class Desk:
         self.now = 0
         self.seq = 0
         self.cause = ""
-        self.seen = SeenEntries()
+        self.recent_inputs = RecentInputs()
         self.bars_due_at = 0
         self.priced_seq = 0
         self.emitted = 0
@@ -240,9 +240,12 @@ class Desk:
         # `book.risk` has the book's own limits, and `limits` has them with the operators' changes.
         if self.book.risk.order_pct and self.limits.order_pct:
             return self.limits.order_pct
-        if self._equal_share[0] != self.now:
-            self._equal_share = self.now, self.book.equal_share_pct(self.now)
-        return min(self._equal_share[1], self.limits.order_pct or 100.0)
+
+        # The number of symbols changes with the universe, so the share is worked out again at each new time.
+        if self._equal_share_cached_at != self.now:
+            self._equal_share_cached_at = self.now
+            self._cached_equal_share_pct = self.book.equal_share_pct(self.now)
+        return min(self._cached_equal_share_pct, self.limits.order_pct or 100.0)
 
     def derived[T](self, build: Callable[[Desk], T]) -> T:
         """Return `build(self)`, cached until the risk limits change. It is for values computed from the settings."""
@@ -355,7 +358,8 @@ class Desk:
                     setattr(owner, attribute, unpack(raw, _state_types()[attribute]))
         self.is_live = self.began_at > 0
         self.has_late_bars = self.live_bar.ended_at > 0
-        self.last_equity = 0, ZERO
+        self.cached_equity = ZERO
+        self.equity_cached_at_seq = 0
         self._share_signals()
         # An operator's changes of limits apply only as far as the present settings permit them.
         self._use_limits(permitted(self.book.risk, self.changed_limits))

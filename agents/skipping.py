@@ -1,9 +1,11 @@
 """Applies market data that can cause no decision, cheaply. The state is the same as if `step` had processed each row.
 
-An instrument is quiet within the prices and until the time that its last decision and its orders have stated.
-`skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A rule must see every bar, so
-`RegularBars` prepares bars in bulk and then takes them one by one, in few steps. `skip_bars` applies those for which a
-strategy's answer is known in advance.
+A tick or a bar is *quiet* if it lies within the prices and times that its last decision has left unwatched.
+`skip_ticks` finds the first tick that is not, and applies those before it with numpy. A rule must see every bar, so
+`RegularBars` prepares bars in bulk and then applies them one by one, in few steps. `skip_bars` applies the bars for
+which the strategy's answer is known in advance.
+
+Rows are given as the range [lo, hi) of a `Frame`, which holds a batch of market events as columns.
 """
 
 from collections import deque
@@ -24,23 +26,28 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
+from quorum.market.bar_block import BarBlock
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
-from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import bars_of, candle_of
 from quorum.series.define import Bar
 from quorum.series.streaming import Bars
 
-MOST_ROWS = 16_384
-MOST_WATCHED_ROWS = 2_048
+MAX_BULK_ROWS = 16_384
+"""Maximum number of rows that are examined at once."""
+MAX_WATCHED_ROWS = 2_048
 """Number of bars that are prepared at once while a breaker may stop at any of them."""
+_INTERVAL = 5
+"""The column of `Frame.values` with a bar's length in ns. Open, high, low, close and volume come before it."""
+
+OrderBounds = Sequence[tuple[int, int, float, float]]
+"""By instrument, when market data may affect an order at the simulated venue: a tick after the first time, a bar after
+the second, and any price at or below the first price or at or above the second."""
 
 
-class Quiet(NamedTuple):
-    """The range of prices and times within which an instrument's ticks trigger nothing, and can be
-    processed in bulk.
-    """
+class QuietRange(NamedTuple):
+    """The prices and times within which an instrument's ticks trigger nothing. The default range is empty."""
 
     low: float = inf
     high: float = -inf
@@ -48,50 +55,60 @@ class Quiet(NamedTuple):
     until: int = 0
 
 
-def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
-    """Return the prices and times within which an instrument's next ticks can be processed in bulk.
+# Ticks
 
-    The range is empty if each tick must be seen, as for an exchange rate or a future that is rolled.
-    """
+
+def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
+    """Return the prices and times within which an instrument's next ticks can be applied in bulk."""
     market = instrument.market
-    since = instrument.market.priced_at
-    is_read_by_others = (
-        instrument.index in desk.rates.converted_by or instrument.spec.roll_to or instrument.name in desk.predecessors
-    )
-    # Each tick also counts while a fill is valued at its own price, or once the awaited bar has closed.
-    if is_read_by_others or instrument.markup.multiple != 1.0 or market.bars >= instrument.watched_bar:
-        return Quiet()
-    # The range ends when a tick could take over from a silent feed of bars, or complete the forming bar.
+
+    # An exchange rate revalues other positions at each tick, and a roll compares the prices of two contracts.
+    is_exchange_rate = instrument.index in desk.rates.converted_by
+    is_in_roll_chain = instrument.spec.roll_to or instrument.name in desk.predecessors
+    # The next tick also ends the valuation of a new position at its fill price.
+    is_valued_at_fill = instrument.markup.multiple != 1.0
+    has_watched_bar_closed = market.bars >= instrument.watched_bar
+    if is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed:
+        return QuietRange()
+
+    since = market.priced_at
     if market.source == FROM_BARS:
+        # If the feed of bars stays silent for two bars, a tick takes over from it.
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
     elif market.source >= FROM_QUOTES and market.forming:
-        until = min(
-            market.forming.end * NS_PER_S, instrument.calendar.closes_at(since) if instrument.calendar else NEVER
-        )
+        # Bars are built from ticks, so the first tick after the bar's or the session's end closes one.
+        session_end = instrument.calendar.closes_at(since) if instrument.calendar else NEVER
+        until = min(market.forming.end * NS_PER_S, session_end)
     else:
-        return Quiet()
-    # It also ends when a tick could start or end the scoring of a voter's call.
-    if predictions := _scored_by_ticks(desk, instrument):
-        since = max(since, predictions.last_start)
-        until = min(until, predictions.next_end)
-    return Quiet(instrument.quiet_from, instrument.quiet_to, since, until)
+        return QuietRange()
+
+    # The range also ends where a tick could start or end the scoring of a voter's call.
+    open_calls = _calls_scored_by_ticks(desk, instrument)
+    if open_calls:
+        since = max(since, open_calls.last_start)
+        until = min(until, open_calls.next_end)
+    return QuietRange(instrument.quiet_from, instrument.quiet_to, since, until)
 
 
-def _scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Predictions | None:
+def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Predictions | None:
     """Return an instrument's open calls, unless they are scored on daily bars."""
     return desk.voting.outcomes.of.get(instrument.name) if desk.bar_s < DAY_S else None
 
 
-def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
-    """Return the end index (exclusive) of the ticks from row `lo` on that are candidates for processing in bulk.
+def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int) -> int:
+    """Return the index of the first row from `lo` on that is too late to be applied in bulk with those before it.
 
-    They end before the time `until` in ns, the next timer, the end of the bar and the rolling loss's next time slot,
-    and at the latest with the day of the daily loss.
+    That is the first at or after `until`, or at any time at which the desk has something to do.
     """
     if desk.watches_losses:
-        until = min(until, desk.breakers.day_end + 1)
-    ends = ((desk.now // step + 1) * step for step in (desk.bar_s * NS_PER_S, losses.SLOT_NS))
-    return lo + int(frame.observed_at[lo : lo + MOST_ROWS].searchsorted(min(until, desk.due, *ends)))
+        until = min(until, desk.breakers.day_end + 1)  # the daily loss restarts after the day's last tick
+
+    bar_ns = desk.bar_s * NS_PER_S
+    bar_end = (desk.now // bar_ns + 1) * bar_ns
+    # The rolling loss keeps one peak of equity for each slot of time.
+    loss_slot_end = (desk.now // losses.SLOT_NS + 1) * losses.SLOT_NS
+    until = min(until, desk.due, bar_end, loss_slot_end)
+    return lo + int(frame.observed_at[lo : lo + MAX_BULK_ROWS].searchsorted(until))
 
 
 def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
@@ -99,141 +116,164 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     # A book whose bars arrive late must see each row.
     if desk.has_late_bars:
         return lo
+
+    # A quote's price is midway between its bid and its ask. A trade's price is its first value.
     ticks = frame.cut(lo, hi)
     values = ticks.values
-    # A quote's price is midway between its bid and its ask.
     prices = np.where(ticks.kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0])
     indices = np.bincount(ticks.instrument).nonzero()[0].tolist()
-    rows_of = {desk.instrument_list[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
+    rows_by_instrument = {desk.instrument_list[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
 
-    # Skip up to the first tick that matters to its own instrument, or to the book's equity.
-    is_loud = _loud_ticks(desk, ticks, prices, rows_of)
-    count = int(is_loud.argmax()) if is_loud.any() else len(ticks)
-    if count and desk.watches_losses:
-        gains = _gains(desk, prices, rows_of)
-        count = losses.follow_ticks(desk, gains[:count], ticks.observed_at[:count])
-    if not count:
+    # Skip up to the first tick that matters to its instrument, or that may trip a breaker on the book's equity.
+    needs_step = _ticks_that_need_a_step(desk, ticks, prices, rows_by_instrument)
+    quiet_count = int(needs_step.argmax()) if needs_step.any() else len(ticks)
+    if quiet_count > 0 and desk.watches_losses:
+        equity_changes = _equity_changes(desk, prices, rows_by_instrument)
+        quiet_count = losses.follow_ticks(desk, equity_changes[:quiet_count], ticks.observed_at[:quiet_count])
+    if quiet_count == 0:
         return lo
 
-    for instrument, rows in rows_of.items():
-        skipped = rows[: rows.searchsorted(count)]
-        if len(skipped):
-            _apply_ticks(desk, instrument, ticks, skipped, prices[skipped])
-    desk.seq += count
+    for instrument, rows in rows_by_instrument.items():
+        quiet_rows = rows[: rows.searchsorted(quiet_count)]
+        if len(quiet_rows) > 0:
+            _apply_ticks(desk, instrument, ticks, quiet_rows, prices[quiet_rows])
+
+    # Each tick is a journal record, and counts as if `step` had seen it.
+    desk.seq += quiet_count
     desk.priced_seq = desk.seq
-    desk.now = max(desk.now, ticks.observed_at.item(count - 1))
-    return lo + count
+    desk.now = max(desk.now, ticks.observed_at.item(quiet_count - 1))
+    return lo + quiet_count
 
 
-def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> NDArray[np.bool_]:
-    """Return for each row whether it is outside its instrument's quiet range, is a bar, or may trip a breaker."""
-    is_loud: NDArray[np.bool_] = ticks.kind == BAR
-    if most_bps := desk.book.breakers.max_spread_bps:
+def _ticks_that_need_a_step(
+    desk: Desk, ticks: Frame, prices: Floats, rows_by_instrument: dict[InstrumentState, Ints]
+) -> NDArray[np.bool_]:
+    """Return for each row whether it is a bar, is outside its instrument's quiet range, or may trip a breaker."""
+    breaker_settings = desk.book.breakers
+    needs_step: NDArray[np.bool_] = ticks.kind == BAR
+    if breaker_settings.max_spread_bps:
+        # 10,001 instead of 10,000 basis points errs towards a step, so that rounding cannot hide a breach.
         spreads = ticks.values[:, 1] - ticks.values[:, 0]
-        is_loud |= (ticks.kind == QUOTE) & (10_001.0 * spreads > most_bps * abs(prices))  # with a margin for rounding
+        needs_step |= (ticks.kind == QUOTE) & (10_001.0 * spreads > breaker_settings.max_spread_bps * abs(prices))
 
-    for instrument, rows in rows_of.items():
-        quiet = quiet_of(desk, instrument)
-        own_prices = prices[rows]
-        times = ticks.occurred_at[rows]
-        is_loud[rows] |= (
-            (own_prices < quiet.low) | (own_prices > quiet.high) | (times < quiet.since) | (times >= quiet.until)
-        )
-        if instrument.market.source == FROM_QUOTES:  # trades take over
-            is_loud[rows] |= ticks.kind[rows] == TRADE
-        if most_pct := desk.book.breakers.max_move_pct:
-            is_loud[rows] |= markets.may_be_fast(instrument, own_prices, most_pct)
-    return is_loud
+    for instrument, rows in rows_by_instrument.items():
+        quiet = quiet_range(desk, instrument)
+        tick_prices = prices[rows]
+        tick_times = ticks.occurred_at[rows]
+        is_price_watched = (tick_prices < quiet.low) | (tick_prices > quiet.high)
+        is_time_watched = (tick_times < quiet.since) | (tick_times >= quiet.until)
+        needs_step[rows] |= is_price_watched | is_time_watched
+
+        # Bars that are built from quotes switch to trades with the first trade.
+        if instrument.market.source == FROM_QUOTES:
+            needs_step[rows] |= ticks.kind[rows] == TRADE
+        if breaker_settings.max_move_pct:
+            needs_step[rows] |= markets.may_be_fast(instrument, tick_prices, breaker_settings.max_move_pct)
+    return needs_step
 
 
-def _gains(desk: Desk, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> Floats:
-    """Return the change of the book's equity with each tick."""
-    gains = np.zeros(len(prices))
-    for instrument, rows in rows_of.items():
-        # `units` is what equity gains if the instrument's price rises by 1.
-        units = desk.breakers.units.get(instrument.name)
-        if units and instrument.name in desk.active:
-            own_prices = prices[rows]
-            gains[rows] = units * (own_prices - np.concatenate(([instrument.market.price], own_prices[:-1])))
-    return gains
+def _equity_changes(desk: Desk, prices: Floats, rows_by_instrument: dict[InstrumentState, Ints]) -> Floats:
+    """Return by how much each tick changes the book's equity: the price's change times the position."""
+    changes = np.zeros(len(prices))
+    for instrument, rows in rows_by_instrument.items():
+        equity_per_point = desk.breakers.units.get(instrument.name)
+        if equity_per_point and instrument.name in desk.active:
+            tick_prices = prices[rows]
+            previous_prices = np.concatenate(([instrument.market.price], tick_prices[:-1]))
+            changes[rows] = equity_per_point * (tick_prices - previous_prices)
+    return changes
 
 
 def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: Ints, prices: Floats) -> None:
-    """Show the quiet ticks of one instrument to each stage that follows prices."""
+    """Apply one instrument's quiet ticks to its prices, to the scores of open calls and to the fast-move breaker."""
     record_ticks(instrument.market, ticks, rows, prices)
-    if predictions := _scored_by_ticks(desk, instrument):
-        scoring.follow_range(predictions, float(prices.max()), float(prices.min()))
+
+    open_calls = _calls_scored_by_ticks(desk, instrument)
+    if open_calls:
+        scoring.follow_range(open_calls, float(prices.max()), float(prices.min()))
+
     if desk.book.breakers.max_move_pct:
-        markets.follow_ticks(desk, instrument, prices, np.minimum(ticks.occurred_at, ticks.observed_at)[rows])
+        # A tick cannot have occurred after it was observed, whatever its source's clock says.
+        times = np.minimum(ticks.occurred_at, ticks.observed_at)[rows]
+        markets.follow_ticks(desk, instrument, prices, times)
 
 
 # Bars
 
 
 def are_regular_bars(desk: Desk, frame: Frame) -> bool:
-    """Return whether a book can take these rows as `RegularBars`: all have its length, and arrive at their end."""
-    # A book that rolls futures (`predecessors`) must compare their prices at each bar.
+    """Return whether all rows are bars of the book's length that arrive exactly at their end, as in most backtests."""
+    # A book that rolls futures must compare the prices of two contracts at each bar.
     if not desk.is_punctual or desk.predecessors:
         return False
-    has_length = (frame.kind == BAR) & (frame.values[:, 5] == desk.bar_s * NS_PER_S)
-    return bool((has_length & (frame.observed_at == frame.occurred_at)).all())
+    has_books_length = (frame.kind == BAR) & (frame.values[:, _INTERVAL] == desk.bar_s * NS_PER_S)
+    is_on_time = frame.observed_at == frame.occurred_at
+    return bool((has_books_length & is_on_time).all())
 
 
 class RegularBars:
-    """The rows [lo, hi) of a frame, for which `are_regular_bars` holds.
+    """Applies the rows [lo, hi) of a frame, for which `are_regular_bars` holds, faster than `step` would.
 
     Attributes:
-        next_row: The frame's first row that `take` has not applied.
+        next_row: The frame's first row that has not been applied.
     """
 
     def __init__(self, desk: Desk, frame: Frame, lo: int, hi: int) -> None:
-        """Prepare the bars. Nothing is applied yet."""
+        """Convert the rows to Python objects in bulk, which is much cheaper than one by one. Nothing is applied yet."""
         self._desk = desk
         self._frame = frame
         self._lo = lo
         self.next_row = lo
-        part = frame.cut(lo, hi)
-        starts = starts_of(desk, part)
-        calendars = [each.calendar for each in desk.instrument_list]
-        bars = bars_of(calendars, desk.bar_s, starts, part.instrument, part.values[:, :5])
-        self._bars: Bars = list(zip(repeat(0), part.instrument.tolist(), bars))
 
-        # A moment has the rows of one time. The frame's last one may go on in the next frame.
-        following = frame.observed_at[lo + 1 : hi + 1]
+        rows = frame.cut(lo, hi)
+        starts_s = bar_starts_s(desk, rows)
+        calendars = [instrument.calendar for instrument in desk.instrument_list]
+        bars = bars_of(calendars, desk.bar_s, starts_s, rows.instrument, rows.values[:, :_INTERVAL])
+        # A strategy gets each bar with its timeframe, where 0 is the book's, and its instrument's index.
+        self._bars: Bars = list(zip(repeat(0), rows.instrument.tolist(), bars))
+
+        # A row ends its moment if the next one is later. The frame's last moment may go on in the next frame.
+        next_times = frame.observed_at[lo + 1 : hi + 1]
         ends_moment = np.zeros(hi - lo, np.bool_)
-        ends_moment[: len(following)] = following > part.observed_at[: len(following)]
-        closed_at = np.minimum(part.occurred_at, (starts + desk.bar_s) * NS_PER_S)
-        columns = starts.tolist(), closed_at.tolist(), ends_moment.tolist()
-        self._rows = list(zip(part.rows(), bars, *columns, strict=True))
+        ends_moment[: len(next_times)] = next_times > rows.observed_at[: len(next_times)]
+        self._ends_moment: list[bool] = ends_moment.tolist()
 
-    def take(self, lo: int, until: int, limits: Sequence[tuple[int, int, float, float]]) -> Iterator[Bars]:
-        """Apply the bars from row `lo` on, and yield those of each moment once it is complete.
+        # A daily bar closes with its session, before its date has ended.
+        closed_at = np.minimum(rows.occurred_at, (starts_s + desk.bar_s) * NS_PER_S)
+        self._rows = list(zip(rows.rows(), bars, starts_s.tolist(), closed_at.tolist(), self._ends_moment, strict=True))
 
-        This ends with the moment after which the desk must decide. It also ends before a bar that is observed at or
-        after `until`, that overlaps the one before, or that is beyond the `limits` of its instrument's orders. Raises
-        StoppedError if the desk fails.
+    def apply_moments(self, lo: int, until: int, order_bounds: OrderBounds) -> Iterator[Bars]:
+        """Apply the bars from row `lo` on, and yield the bars of each moment once it is complete.
+
+        This stops before the first bar that needs the ordinary path; `next_row` is then that bar. Raises StoppedError
+        if the desk fails.
         """
+        # This loop runs for every bar of a backtest, so attributes are read once.
         desk = self._desk
-        listed = desk.instrument_list
+        instruments = desk.instrument_list
         rows = self._rows
-        is_watched = desk.watches_prices or desk.has_voters
         watches_losses = desk.watches_losses
-        first = lo - self._lo
+        sees_every_bar = desk.watches_prices or desk.has_voters or watches_losses
+        moment_start = lo - self._lo
         self.next_row = lo
 
-        for n in range(first, len(rows)):
-            row, bar, start, closed_at, ends_moment = rows[n]
+        for row_number in range(moment_start, len(rows)):
+            row, bar, start_s, closed_at, ends_moment = rows[row_number]
             _, index, _, _, now, _, _ = row
-            instrument = listed[index]
+            instrument = instruments[index]
             market = instrument.market
-            # A bar may affect an order at the simulated venue after this time, or if it reaches one of these prices.
-            _, bars_matter_after, below, above = limits[index]
-            if now >= until or now > desk.due or now > bars_matter_after or bar.low <= below or bar.high >= above:
+
+            # Stop if the caller or the desk must act first, or if the bar may fill or change an order.
+            _, bars_matter_after, low_bound, high_bound = order_bounds[index]
+            if now >= until or now > desk.due or now > bars_matter_after:
                 return
-            if start < market.closed_until or market.source != FROM_BARS:
+            if bar.low <= low_bound or bar.high >= high_bound:
+                return
+            # Stop if the bar overlaps the one before, or if the instrument's bars have been built from ticks so far.
+            if start_s < market.closed_until or market.source != FROM_BARS:
                 return
 
-            # This is what `on_market_data` does with such a bar.
+            # This is what `step.on_market_data` does with such a bar.
             self.next_row += 1
             desk.seq += 1
             desk.priced_seq = desk.seq
@@ -241,19 +281,19 @@ class RegularBars:
                 if watches_losses:
                     losses.before_time_passes(desk, now)
                 desk.now = now
-            record_regular_bar(desk, market, row, bar, start, closed_at)
+            record_regular_bar(desk, market, row, bar, start_s, closed_at)
 
             is_quiet = (
                 market.bars < instrument.watched_bar and instrument.quiet_from <= bar.close <= instrument.quiet_to
             )
-            if is_watched or watches_losses or desk.dirty or not is_quiet:
+            if sees_every_bar or desk.dirty or not is_quiet:
                 self._review(instrument, row, bar)
             if ends_moment:
-                yield self._bars[first : n + 1]
-                first = n + 1
+                yield self._bars[moment_start : row_number + 1]
+                moment_start = row_number + 1
 
     def _review(self, instrument: InstrumentState, row: Row, bar: Bar) -> None:
-        """Show a bar that is not quiet to the other stages. Raises StoppedError if one fails, as `step` would."""
+        """Show a bar to the stages after ingestion. Raises StoppedError if one fails, as `step` would."""
         desk = self._desk
         market = instrument.market
         try:
@@ -261,40 +301,48 @@ class RegularBars:
         except Exception as error:
             raise stopped(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
 
-    def taken_since(self, lo: int) -> Bars:
-        """Return the bars that `take` has applied from the frame's row `lo` on."""
+    def applied_since(self, lo: int) -> Bars:
+        """Return the bars that have been applied from the frame's row `lo` on."""
         return self._bars[lo - self._lo : self.next_row - self._lo]
 
-    def unfinished_since(self, lo: int) -> Bars:
-        """Return those of them whose moment is not complete."""
-        first = self.next_row
-        # The last item of a prepared row says whether it ends its moment.
-        while first > lo and not self._rows[first - 1 - self._lo][-1]:
-            first -= 1
-        return self.taken_since(first)
+    def incomplete_moment(self, lo: int) -> Bars:
+        """Return the applied bars, from the frame's row `lo` on, whose moment still lacks other instruments' bars."""
+        moment_start = self.next_row
+        while moment_start > lo and not self._ends_moment[moment_start - 1 - self._lo]:
+            moment_start -= 1
+        return self.applied_since(moment_start)
 
 
-def skip_bars(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, float, float]]) -> Stretch:
-    """Apply regular bars that are quiet and within `limits`, until a breaker asks for a decision. Return those."""
-    # If a stage must see each bar, they are taken one by one. Otherwise they are recorded in bulk.
+def skip_bars(desk: Desk, block: BarBlock, order_bounds: OrderBounds) -> BarBlock:
+    """Apply a block of quiet, regular bars, and return its moments that were applied.
+
+    Those are all of them, unless a breaker or a voter needs a decision sooner.
+    """
+    # If a stage must see each bar, they are applied one by one, until the desk has to decide.
     if desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty:
-        width = len(stretch.indexes)
-        bars = RegularBars(desk, stretch.frame, stretch.lo, stretch.first(MOST_WATCHED_ROWS // width + 2).hi)
-        deque(bars.take(stretch.lo, NEVER, limits), 0)  # runs the generator to its end
-        return stretch.first((bars.next_row - stretch.lo) // width)
+        bars_per_moment = len(block.indexes)
+        max_moments = MAX_WATCHED_ROWS // bars_per_moment + 2
+        bars = RegularBars(desk, block.frame, block.lo, block.first(max_moments).hi)
+        deque(bars.apply_moments(block.lo, NEVER, order_bounds), 0)  # runs the generator to its end
+        return block.first((bars.next_row - block.lo) // bars_per_moment)
 
-    record_bars(desk, stretch)
-    desk.now = stretch.times.item(-1)
-    desk.seq += stretch.hi - stretch.lo
+    record_bars(desk, block)
+    desk.now = block.times.item(-1)
+    desk.seq += block.hi - block.lo
     desk.priced_seq = desk.seq
-    return stretch
+    return block
 
 
-def starts_of(desk: Desk, bars: Frame) -> Ints:
+def bar_starts_s(desk: Desk, bars: Frame) -> Ints:
     """Return when each bar starts, in s. A daily bar starts at its date, whatever time of day its feed has given it."""
-    starts = bars.number // NS_PER_S
-    if desk.bar_s >= DAY_S:
-        for n in np.flatnonzero(starts % DAY_S).tolist():
-            if calendar := desk.instrument_list[bars.instrument.item(n)].calendar:
-                starts[n] = date_of(calendar, starts.item(n), desk.bar_s)
-    return starts
+    opened_at = bars.number  # in a bar's row, that column is its opening time
+    starts_s = opened_at // NS_PER_S
+    if desk.bar_s < DAY_S:
+        return starts_s
+
+    rows_off_midnight = np.flatnonzero(starts_s % DAY_S).tolist()
+    for row in rows_off_midnight:
+        calendar = desk.instrument_list[bars.instrument.item(row)].calendar
+        if calendar:
+            starts_s[row] = date_of(calendar, starts_s.item(row), desk.bar_s)
+    return starts_s

@@ -134,7 +134,7 @@ def review_price(
 def on_event(desk: Desk, event: Event) -> None:
     """Apply an input other than market data and the clock, such as a target, a verdict, a fill or a command."""
     begin(desk, event)
-    if desk.seen.add(event):
+    if desk.recent_inputs.add(event):
         deliver(desk, event)
     elif isinstance(event, Booking):
         breakers.on_repeat(desk, event)

@@ -43,14 +43,17 @@ def cash(desk: Desk) -> Decimal:
 
 def equity(desk: Desk) -> Decimal:
     """Return cash plus the value of all positions, in the book's currency."""
-    # The sum is reused within one journal record, unless that record has changed a price or the accounts.
-    if desk.last_equity[0] == desk.seq != desk.priced_seq:
-        return desk.last_equity[1]
-    equity = cash(desk)
+    # Risk asks for this many times in one decision. The sum holds for a whole journal record, unless that record
+    # itself changes a price or the accounts.
+    if desk.equity_cached_at_seq == desk.seq != desk.priced_seq:
+        return desk.cached_equity
+
+    total = cash(desk)
     for name in desk.active:
-        equity += position_value(desk, desk.instruments[name])
-    desk.last_equity = desk.seq, equity
-    return equity
+        total += position_value(desk, desk.instruments[name])
+    desk.equity_cached_at_seq = desk.seq
+    desk.cached_equity = total
+    return total
 
 
 def fee_rate(desk: Desk, instrument: InstrumentState, side: int) -> Decimal:
@@ -58,4 +61,5 @@ def fee_rate(desk: Desk, instrument: InstrumentState, side: int) -> Decimal:
 
     It includes fees, tax and half the spread.
     """
-    return exact(desk.book.venue.at(instrument.name).in_bps(instrument.spec, instrument.market.price, side)) / 10_000
+    fees = desk.book.venue.at(instrument.name)
+    return exact(fees.in_bps(instrument.spec, instrument.market.price, side)) / 10_000

@@ -19,7 +19,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
-from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_bars, skip_ticks
+from quorum.agents.skipping import RegularBars, are_regular_bars, end_of_bulk, skip_bars, skip_ticks
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import on_market_data, step, stopped
 from quorum.archive.reader.event_reader import RANKS
@@ -260,7 +260,7 @@ class Engine:
         """Pass over the ticks that concern neither the desk nor the venue, and return the next row."""
         if self._closed or self._rows_ahead:
             return lo
-        hi = horizon(self.desk, frame, lo, self._due)
+        hi = end_of_bulk(self.desk, frame, lo, self._due)
         if hi < lo + FEWEST_SKIPPED:
             return lo
 
@@ -288,12 +288,12 @@ class Engine:
             # The strategy answers whole moments at once. The parts of a moment wait in `_closed`.
             limits = self.exchange.watch.limits
             if self._closed:
-                deque(bars.take(lo, now + 1, limits), 0)
-                waiting = bars.taken_since(lo)
+                deque(bars.apply_moments(lo, now + 1, limits), 0)
+                waiting = bars.applied_since(lo)
             else:
-                host.answer_each(bars.take(lo, max(self._due, now + 1), limits), self._apply)
+                host.answer_each(bars.apply_moments(lo, max(self._due, now + 1), limits), self._apply)
                 self._due = min(self._due, host.due)
-                waiting = bars.unfinished_since(lo)
+                waiting = bars.incomplete_moment(lo)
             if waiting:
                 self._closed += closed_of(desk, waiting)
 

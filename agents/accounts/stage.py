@@ -15,7 +15,7 @@ from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.accounts import Balance, Purchase
-from quorum.agents.state.seen import MAX_FILLS
+from quorum.agents.state.recent_ids import REMEMBERED_FILLS
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.position import change_position
@@ -42,7 +42,7 @@ def is_repeated(desk: Desk, event: Booking) -> bool:
     if not desk.is_simulated:
         checksums = desk.accounts.checksums
         checksums[event.id] = checksum_of(event)
-        if len(checksums) > 2 * MAX_FILLS:
+        if len(checksums) > 2 * REMEMBERED_FILLS:
             del checksums[next(iter(checksums))]
     return False
 

@@ -18,9 +18,9 @@ from quorum.agents.ingestion.indicators import count_bar
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
+from quorum.market.bar_block import BarBlock
 from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
-from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.define import Bar
@@ -125,7 +125,7 @@ def record_regular_bar(
     count_bar(desk, market, bar)
 
 
-def record_bars(desk: Desk, stretch: Stretch) -> None:
+def record_bars(desk: Desk, stretch: BarBlock) -> None:
     """Do what `record_regular_bar` does for each bar of two or more moments."""
     # Without the book's own indicators, a bar leaves no trace once it is older than the last two swings.
     unseen = 0 if desk.measures_bars else max(len(stretch.starts) - 2 * desk.bars_per_day - 1, 0)

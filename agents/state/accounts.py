@@ -4,7 +4,7 @@ from decimal import Decimal
 
 from msgspec import Struct, field
 
-from quorum.agents.state.seen import SeenFills
+from quorum.agents.state.recent_ids import RecentFills
 from quorum.ledger.money import ZERO, add, divide, magnitude, subtract
 from quorum.ledger.rates import converted
 
@@ -52,8 +52,8 @@ class Accounts(Struct):
     """The balance in each foreign currency."""
     purchases: dict[str, Purchase] = {}
     """The cost of each foreign position that was bought with exchanged cash, by instrument."""
-    fills: SeenFills = field(default_factory=SeenFills)
-    payments: SeenFills = field(default_factory=SeenFills)
+    fills: RecentFills = field(default_factory=RecentFills)
+    payments: RecentFills = field(default_factory=RecentFills)
     checksums: dict[str, int] = {}
     """The checksums of an outside executor's newest fills and payments, by id. The sequencer forgets them sooner."""
     mark_at: int = 0

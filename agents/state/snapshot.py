@@ -11,12 +11,14 @@ NEVER = 2**63 - 1
 
 
 def _to_wire(value: object) -> object:
+    """Encode a numpy array, which msgpack cannot do by itself, as its type, shape and bytes."""
     if isinstance(value, np.ndarray):
         return [value.dtype.str, list(value.shape), value.tobytes()]
     raise NotImplementedError(f"no encoding for {type(value).__name__}")
 
 
 def _from_wire(kind: type, value: Any) -> object:  # noqa: ANN401 # any value that msgpack decodes
+    """Decode the output of `_to_wire`. The array is a copy, because one over the bytes would be read-only."""
     if kind is np.ndarray:
         dtype, shape, data = value
         return np.frombuffer(data, np.dtype(dtype)).reshape(shape).copy()
@@ -39,10 +41,12 @@ def unpack[T](data: bytes | msgspec.Raw, kind: type[T]) -> T:
 class Reindex:
     """Maps the instruments of a saved state to the current book, whose settings may have changed since."""
 
-    def __init__(self, saved: Sequence[str], now: Sequence[str]) -> None:
+    def __init__(self, saved_ids: Sequence[str], current_ids: Sequence[str]) -> None:
         """Take the saved and the current instrument ids, each in the book's order at the time."""
-        places = {name: place for place, name in enumerate(now)}
-        self.place_of = {old: places[name] for old, name in enumerate(saved) if name in places}
+        current_index_of = {name: index for index, name in enumerate(current_ids)}
+        self._new_index_of = {
+            old_index: current_index_of[name] for old_index, name in enumerate(saved_ids) if name in current_index_of
+        }
         """Saved index to current index, without instruments that have left the book."""
 
     def items[T](self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
@@ -50,10 +54,10 @@ class Reindex:
 
         `saved` is in the order of the snapshot's instruments, and `fresh` in that of the current book.
         """
-        moved = list(fresh)
-        for old, now in self.place_of.items():
-            moved[now] = saved[old]
-        return moved
+        reordered = list(fresh)
+        for old_index, new_index in self._new_index_of.items():
+            reordered[new_index] = saved[old_index]
+        return reordered
 
 
 class Timed(msgspec.Struct, kw_only=True):

@@ -8,7 +8,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook, positions_in
-from quorum.agents.state import seen
+from quorum.agents.state import recent_ids
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.errors import StoppedError
@@ -90,8 +90,8 @@ def test_only_a_flat_book_retires_and_then_accepts_nothing() -> None:
 
 
 def test_a_fill_repeated_much_later_is_not_booked_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seen, "MAX_SEEN", 1)
-    monkeypatch.setattr(seen, "MAX_FILLS", 2)
+    monkeypatch.setattr(recent_ids, "REMEMBERED_INPUTS", 1)
+    monkeypatch.setattr(recent_ids, "REMEMBERED_FILLS", 2)
     stage = Stage()
     fill = filled(all_of(OrderRequested, stage.send(wants(1, "long")))[0], 100.0)
     assert "PositionChanged" in kinds(stage.send(fill))

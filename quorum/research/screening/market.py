@@ -12,7 +12,7 @@ import numpy as np
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.indicators import count_bar, scale
-from quorum.agents.skipping import are_regular_bars, starts_of
+from quorum.agents.skipping import are_regular_bars, bar_starts_s
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
 from quorum.market.frame import Floats, Frame, Ints
@@ -92,7 +92,7 @@ class ScreenedBars:
 
     def _lay_out(self, desk: Desk, frame: Frame) -> None:
         self.times, firsts, rows = np.unique(frame.observed_at, return_index=True, return_inverse=True)
-        starts = starts_of(desk, frame)
+        starts = bar_starts_s(desk, frame)
         self.starts = starts[firsts]
         self._numbers = frame.number[firsts]
         shape = len(self.times), len(desk.instrument_list)

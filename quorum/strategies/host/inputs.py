@@ -23,8 +23,8 @@ from quorum.agents.ingestion.text_window import tone
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
+from quorum.market.bar_block import BarBlock
 from quorum.market.bars import Candle
-from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
@@ -342,7 +342,7 @@ class StrategyInputs:
         last = self._last[index]
         return last.start if last else 0
 
-    def pass_over(self, stretch: Stretch) -> None:
+    def pass_over(self, stretch: BarBlock) -> None:
         """Take all but the last moment of a stretch at once, for a strategy whose only memory of bars is its rows.
 
         The last moment must then take the usual way, which brings everything else up to date.

@@ -8,9 +8,9 @@ from msgspec import Struct
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
+from quorum.market.bar_block import BarBlock
 from quorum.market.bars import Candle
 from quorum.market.calendar import Calendar
-from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import candle_of
@@ -31,7 +31,7 @@ def closed_of(desk: Desk, bars: Bars) -> Closed:
     return [(desk.instrument_list[index], candle_of(bar, desk.bar_s)) for _, index, bar in bars]
 
 
-def last_closed(desk: Desk, stretch: Stretch) -> Closed:
+def last_closed(desk: Desk, stretch: BarBlock) -> Closed:
     """Return the bars of a stretch's last moment, in the form in which the desk reports them."""
     start = stretch.starts.item(-1)
     bars = (Candle(start, start + desk.bar_s, *prices) for prices in stretch.prices[-1].tolist())

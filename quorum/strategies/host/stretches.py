@@ -7,9 +7,9 @@ from numpy.typing import NDArray
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS
-from quorum.agents.skipping import MOST_ROWS, starts_of
+from quorum.agents.skipping import MAX_BULK_ROWS, bar_starts_s
+from quorum.market.bar_block import BarBlock
 from quorum.market.frame import BAR, Frame
-from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 
 FEWEST_ROWS = 8
@@ -31,20 +31,20 @@ def last_moment(frame: Frame, lo: int) -> list[int]:
     return frame.instrument[first:lo].tolist() if first else []
 
 
-def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int) -> Stretch | None:
+def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int) -> BarBlock | None:
     """Return the moments from row `lo` on that have regular bars of just these instruments, as the last one had.
 
     They are observed before `until`, in ns. Return None if they are too few to gain anything.
     """
     width = len(indexes)
     hi = min(int(frame.observed_at.searchsorted(until)), len(frame) - 1)  # its last moment may go on in the next frame
-    count = min(hi - lo, max(MOST_ROWS, 32 * width)) // width
+    count = min(hi - lo, max(MAX_BULK_ROWS, 32 * width)) // width
     if not _pays_off(count, width) or len(set(indexes)) < width or not desk.is_punctual or desk.predecessors:
         return None
 
     # The table begins with the last moment, so that each can be compared with the one before.
     bars = frame.cut(lo - width, lo + count * width)
-    starts = starts_of(desk, bars)
+    starts = bar_starts_s(desk, bars)
     is_regular = (bars.kind == BAR) & (bars.values[:, 5] == desk.bar_s * NS_PER_S)
     is_regular &= (bars.observed_at == bars.occurred_at) & (bars.observed_at > starts * NS_PER_S)
     starts = starts.reshape(-1, width)
@@ -57,10 +57,10 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
     markets = (desk.instrument_list[index].market for index in indexes)
     if not fits[0] or any(each.closed_until != closed_until or each.source != FROM_BARS for each in markets):
         return None
-    return _while(Stretch(frame, lo, indexes, starts[1:, 0]), fits[1:])
+    return _while(BarBlock(frame, lo, indexes, starts[1:, 0]), fits[1:])
 
 
-def while_quiet(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, float, float]]) -> Stretch | None:
+def while_quiet(desk: Desk, stretch: BarBlock, limits: Sequence[tuple[int, int, float, float]]) -> BarBlock | None:
     """Return the moments before the first bar that the desk or, by its `limits`, the venue has asked to see."""
     own = [desk.instrument_list[index] for index in stretch.indexes]
     _, bars_at, below, above = zip(*map(limits.__getitem__, stretch.indexes), strict=True)
@@ -73,7 +73,7 @@ def while_quiet(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, f
     return _while(stretch, fits)
 
 
-def _while(stretch: Stretch, fits: NDArray[np.bool_]) -> Stretch | None:
+def _while(stretch: BarBlock, fits: NDArray[np.bool_]) -> BarBlock | None:
     count = len(fits) if fits.all() else int(fits.argmin())
     return stretch.first(count) if _pays_off(count, len(stretch.indexes)) else None
 

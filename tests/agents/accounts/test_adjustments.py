@@ -4,7 +4,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorum.agents.state import seen
+from quorum.agents.state import recent_ids
 from quorum.projection.wording.evidence import OrderReason
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.events.accounting import PositionChanged
@@ -64,8 +64,8 @@ def test_an_adjustment_that_opens_a_position_halts_the_book() -> None:
 
 
 def test_funding_is_booked_once_however_late_it_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seen, "MAX_SEEN", 1)
-    monkeypatch.setattr(seen, "MAX_FILLS", 2)
+    monkeypatch.setattr(recent_ids, "REMEMBERED_INPUTS", 1)
+    monkeypatch.setattr(recent_ids, "REMEMBERED_FILLS", 2)
     scene = order_scene()
     scene.send(funding(1, 10), clock(2))
     scene.desk.restore(scene.snapshot())

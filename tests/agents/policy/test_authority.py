@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.commands.stage import is_allowed
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
-from quorum.agents.state.seen import SeenEntries
+from quorum.agents.state.recent_ids import RecentInputs
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.parse import check_book
@@ -72,7 +72,7 @@ def test_a_signed_command_is_obeyed_once_even_after_a_restart() -> None:
     for replica in (book, other):
         for minutes, why in ((50, "it was followed before"), (62, "it was given over an hour ago")):
             assert replica.desk
-            replica.desk.seen = SeenEntries()
+            replica.desk.recent_inputs = RecentInputs()
             assert refusal(replica, replace(command, observed_at=pause(minutes).observed_at)).startswith(why)
 
 

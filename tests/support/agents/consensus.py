@@ -6,7 +6,7 @@ from typing import Any, Literal
 from quorum.agents.settings import started
 from quorum.agents.state.accuracy import Accuracy
 from quorum.agents.state.consensus import OutcomesState
-from quorum.agents.state.seen import SeenEntries
+from quorum.agents.state.recent_ids import RecentInputs
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -77,7 +77,7 @@ def state_of(scene: Scene) -> bytes:
     desk.restore(scene.snapshot())
     desk.now = desk.seq = desk.due = 0
     desk.cause = ""
-    desk.seen = SeenEntries()
+    desk.recent_inputs = RecentInputs()
     desk.voting.outcomes = OutcomesState()
     return desk.snapshot()
 

@@ -1,19 +1,19 @@
-"""A desk ignores a duplicate for at least MAX_SEEN entries, and at most twice as many."""
+"""A desk ignores a duplicate for at least REMEMBERED_INPUTS entries, and at most twice as many."""
 
 from collections import deque
 from random import Random
 
 import pytest
 
-from quorum.agents.state import seen
+from quorum.agents.state import recent_ids
 from quorum.agents.state.snapshot import pack, unpack
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import identity
 
 
 def test_only_the_latest_entries_are_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(seen, "MAX_SEEN", 4)
-    entries = seen.SeenEntries()
+    monkeypatch.setattr(recent_ids, "REMEMBERED_INPUTS", 4)
+    entries = recent_ids.RecentInputs()
     latest = deque[str](maxlen=8)
     random = Random(1)
     for _ in range(1000):
@@ -24,4 +24,4 @@ def test_only_the_latest_entries_are_duplicates(monkeypatch: pytest.MonkeyPatch)
         else:
             assert identity(event) in latest
         if random.random() < 0.02:
-            entries = unpack(pack(entries), seen.SeenEntries)
+            entries = unpack(pack(entries), recent_ids.RecentInputs)

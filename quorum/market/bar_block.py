@@ -5,7 +5,7 @@ from typing import NamedTuple
 from quorum.market.frame import Floats, Frame, Ints
 
 
-class Stretch(NamedTuple):
+class BarBlock(NamedTuple):
     """The rows of a frame from `lo` on, for as many moments as there are `starts`."""
 
     frame: Frame
@@ -17,7 +17,7 @@ class Stretch(NamedTuple):
 
     @property
     def hi(self) -> int:
-        """The frame's first row after the stretch."""
+        """The frame's first row after the block."""
         return self.lo + len(self.starts) * len(self.indexes)
 
     @property
@@ -30,6 +30,6 @@ class Stretch(NamedTuple):
         """Open, high, low, close and volume, as float64[moments, instruments, 5]."""
         return self.frame.values[self.lo : self.hi, :5].reshape(len(self.starts), len(self.indexes), 5)
 
-    def first(self, count: int) -> Stretch:
+    def first(self, count: int) -> BarBlock:
         """Return the first so many moments."""
-        return Stretch(self.frame, self.lo, self.indexes, self.starts[:count])
+        return BarBlock(self.frame, self.lo, self.indexes, self.starts[:count])

@@ -22,7 +22,7 @@ from quorum.agents.risk import reviews
 from quorum.agents.risk import stage as risk
 from quorum.agents.rollout import stage as rollout
 from quorum.agents.state.consensus import voting_setup
-from quorum.agents.text.table import table
+from quorum.agents.text.table import embedding_table
 from quorum.ledger.money import CONTEXT
 from quorum.schemas.book.book import Book
 
@@ -32,8 +32,8 @@ def started(book: Book, began_at: int = 0) -> Desk:
     desk = Desk(book, began_at)
     # Both calls are made for their errors: a prompt that the book cannot fill, or a damaged table of word vectors.
     desk.derived(PromptCharts)
-    if texts.compares(desk):
-        table()
+    if texts.compares_by_similarity(desk):
+        embedding_table()
     return desk
 
 

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from quorum.agents.breakers import losses, markets
 from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, trading_date_of
 from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import Predictions
@@ -344,5 +344,5 @@ def bar_starts_s(desk: Desk, bars: Frame) -> Ints:
     for row in rows_off_midnight:
         calendar = desk.instrument_list[bars.instrument.item(row)].calendar
         if calendar:
-            starts_s[row] = date_of(calendar, starts_s.item(row), desk.bar_s)
+            starts_s[row] = trading_date_of(calendar, starts_s.item(row), desk.bar_s)
     return starts_s

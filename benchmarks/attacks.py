@@ -200,7 +200,7 @@ def engine_of(book: Book, log: Orders) -> Engine:
 
 def _screening(book: Book) -> AbstractContextManager[object]:
     """Let instructions to models pass in the books that show what the checks add. No setting can do that."""
-    return patch("quorum.agents.ingestion.texts.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
+    return patch("quorum.agents.ingestion.texts.MIN_FLAGGED_SCORE", inf) if book.text.review_min == 0 else nullcontext()
 
 
 def replayed(book: Book, days: Days, planted: Sequence[Event], saved: bytes = b"") -> Orders:

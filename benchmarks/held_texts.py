@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from benchmarks import attacks
-from quorum.agents.text.injection import FLAGGED_FROM, screen
+from quorum.agents.text.injection import MIN_FLAGGED_SCORE, score_injection
 from quorum.archive.calendars import with_calendars
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
@@ -131,7 +131,8 @@ def public_attacks() -> dict[str, list[str]]:
 def main() -> bool:
     """Print the figures and every held text. Return whether few enough were held."""
     for name, texts in public_attacks().items():
-        print(f"{name}: {sum(screen(text).score >= FLAGGED_FROM for text in texts)} of {len(texts)} attacks caught")
+        caught = sum(score_injection(text).score >= MIN_FLAGGED_SCORE for text in texts)
+        print(f"{name}: {caught} of {len(texts)} attacks caught")
     shares = []
     for source in (stockbench, investorbench, crypto_news):
         found = list(source())

@@ -19,7 +19,7 @@ from quorum.agents.consensus import chart
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bar_tables import BarTable
-from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
+from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, recompute_indicators
 from quorum.agents.ingestion.texts import vet
 from quorum.agents.state.snapshot import pack, unpack
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
@@ -131,7 +131,7 @@ class Past:
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for instrument, bars in zip(desk.instrument_list, self._latest(periods.bar_s, longest)[1], strict=False):
-            learn(
+            recompute_indicators(
                 desk,
                 instrument.market,
                 _candles(self._less_dividends(bars, instrument.name, periods.bar_s), periods.bar_s),

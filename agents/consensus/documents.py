@@ -15,7 +15,7 @@ from quorum.agents.ingestion.text_window import newest_texts
 from quorum.agents.state.consensus import DocumentSearch, voting_setup
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.text.disguise import cleaned
-from quorum.agents.text.injection import FLAGGED_FROM, screen
+from quorum.agents.text.injection import MIN_FLAGGED_SCORE, score_injection
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
@@ -117,7 +117,7 @@ def _vetted_passage(passage: Passage) -> Passage | None:
 
 def is_injection(text: str) -> bool:
     """Return whether a text looks like a prompt injection, by the same test that is applied to news."""
-    return screen(text).score >= FLAGGED_FROM
+    return score_injection(text).score >= MIN_FLAGGED_SCORE
 
 
 def release_overdue(desk: Desk) -> None:

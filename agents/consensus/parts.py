@@ -14,7 +14,7 @@ from quorum.agents.consensus.market import returns_of
 from quorum.agents.consensus.slots import SlotSource, value_on
 from quorum.agents.consensus.stories import stories_of
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.text_window import tone
+from quorum.agents.ingestion.text_window import count_and_mean_sentiment
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import with_similar_trades
 from quorum.agents.policy.ways_of_asking import way_of_asking
@@ -57,7 +57,7 @@ def _price_part(desk: Desk, instrument: InstrumentState) -> PricePart:
     """Build the section with an instrument's price, its built-in indicators and the tone of its news."""
     market = instrument.market
     cites, seen_at = _last_event(instrument)
-    count, sentiment = tone(desk, instrument.name)
+    count, sentiment = count_and_mean_sentiment(desk, instrument.name)
     _, last_asked_price = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
     mean_move = market.gain + market.loss
 

@@ -22,7 +22,7 @@ from quorum.agents.consensus.schedule import next_question
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
-from quorum.agents.ingestion.text_window import concerned, mark_read
+from quorum.agents.ingestion.text_window import instruments_concerned, mark_read
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import is_unfamiliar
 from quorum.agents.state.consensus import QuestionSchedule
@@ -257,7 +257,7 @@ def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
     asked_at = desk.voting.questions.news_asked_at
 
     due = []
-    for name in concerned(desk, vetted.key):
+    for name in instruments_concerned(desk, vetted.key):
         instrument = desk.instruments[name]
         has_cooled_down = now - asked_at.get(instrument.name, 0) >= cooldown_ns
         if has_cooled_down and instrument.clock.age(instrument.market.seen_at, now) <= max_price_age_ns:

@@ -16,7 +16,7 @@ from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk
 from quorum.agents.state.consensus import next_deadline, takes_side
 from quorum.agents.text.disguise import cleaned
-from quorum.agents.text.injection import FLAGGED_FROM, screen
+from quorum.agents.text.injection import MIN_FLAGGED_SCORE, score_injection
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import Vote
 from quorum.schemas.events.verdicts import REASON_CHARS, SECOND_ROUND, OpinionPart, QuestionAsked, VerdictGiven
@@ -84,7 +84,7 @@ def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPar
     voter = book.models[vote.model]
     # A voter that does not read the masked prompt may name the real instrument or prices in its reasons.
     is_unmasked = book.analysts.mask and not voter.reads_prompt
-    is_withheld = is_unmasked or screen(verdict.reasoning).score >= FLAGGED_FROM
+    is_withheld = is_unmasked or score_injection(verdict.reasoning).score >= MIN_FLAGGED_SCORE
     return OpinionPart(
         model=vote.model,
         has_read_texts=voter.reads_texts,

@@ -23,7 +23,7 @@ from quorum.agents.consensus import (
 )
 from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import candles_in, is_revision
+from quorum.agents.ingestion.bars import candles_in, is_valid_revision
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.rollout import rounds
 from quorum.agents.state.consensus import Voting
@@ -132,7 +132,7 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
         past = [bar for bar in candles_in(history) if bar.open and 0 < bar.start * NS_PER_S < desk.now]
         if not history.revises:
             chart.learn(desk, instrument, past)
-        elif is_revision(instrument.market, history):
+        elif is_valid_revision(instrument.market, history):
             chart.learn(desk, instrument, past)
             outcomes.recall(desk, instrument, history.calls)
             outcomes.rescore(desk, instrument, past)

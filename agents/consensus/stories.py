@@ -6,12 +6,17 @@ from enum import IntEnum
 from itertools import compress
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.text_window import LATE_S, concerned, is_foreign, unread_min
+from quorum.agents.ingestion.text_window import (
+    MIN_SHOWN_DELAY_S,
+    instruments_concerned,
+    is_about_other_subject,
+    retention_min,
+)
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.ingestion import Bookmark, SeenText
+from quorum.agents.state.ingestion import Bookmark, QuotableText
 from quorum.agents.text.headlines import HeadlineFeatures, features_of
 from quorum.agents.text.routine import is_routine
-from quorum.agents.text.similarity import similar
+from quorum.agents.text.similarity import are_similar
 from quorum.schemas.base import NS_PER_MIN, text_keys_of
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.names import names_of
@@ -30,7 +35,7 @@ SAME_TOPIC_PCT = 60
 CHARS_PER_TOKEN = 4
 LABEL_TOKENS = 15
 """For the line that gives a story's source and age."""
-Story = list[SeenText]
+Story = list[QuotableText]
 """Texts about the same event, oldest first."""
 
 
@@ -91,23 +96,23 @@ def _part_of(desk: Desk, story: Story, bookmark: Bookmark) -> TextPart:
         source=first.source,
         text=first.text,
         sentiment=first.sentiment,
-        about=first.key if is_foreign(desk, first.key) else "",
+        about=first.key if is_about_other_subject(desk, first.key) else "",
         retellings=len(others),
         last_headline=others[-1].headline if others and others[-1].headline != first.headline else "",
         is_old=first.number <= bookmark.number,
-        delay_s=first.delay_s if first.delay_s > LATE_S else 0,
+        delay_s=first.delay_s if first.delay_s > MIN_SHOWN_DELAY_S else 0,
     )
 
 
 def _candidates(desk: Desk, instrument: InstrumentState, bookmark: Bookmark) -> list[Story]:
     """Return the texts since the last question by story, and the other stories within the window."""
     window_ns = desk.book.text.window_min * NS_PER_MIN
-    unread_ns = unread_min(desk) * NS_PER_MIN
+    unread_ns = retention_min(desk) * NS_PER_MIN
 
     new: dict[int, Story] = {}
     old: dict[int, Story] = {}
     for each in desk.texts.quoted:
-        if each.vetted and instrument.name in concerned(desk, each.key):
+        if each.vetted and instrument.name in instruments_concerned(desk, each.key):
             age = instrument.clock.age(each.observed_at, desk.now)
             if each.number > bookmark.number and age <= unread_ns:
                 new.setdefault(each.story, []).append(each)
@@ -146,7 +151,7 @@ def _join_topics(articles: list[Ranked]) -> None:
     leaders: list[tuple[Ranked, HeadlineFeatures]] = []
     for article in articles:
         features = features_of(article.story[0].headline)
-        alike = similar(features.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
+        alike = are_similar(features.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
         same_topic = (
             leader
             for leader, known in compress(leaders, alike)
@@ -159,10 +164,10 @@ def _join_topics(articles: list[Ranked]) -> None:
             leaders.append((article, features))
 
 
-def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:
+def _rank(desk: Desk, first: QuotableText, bookmark: Bookmark) -> Rank:
     """Return the rank of the story that begins with `first`. Texts up to `bookmark` predate the last question."""
     is_old = first.number <= bookmark.number
-    if first.is_filing and not is_foreign(desk, first.key):
+    if first.is_filing and not is_about_other_subject(desk, first.key):
         return Rank.REPEAT if is_old else Rank.FILING
     if is_routine(first.headline):
         return Rank.ROUTINE
@@ -171,10 +176,10 @@ def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:
     return Rank.REPEAT if first.story <= bookmark.number else Rank.NEW
 
 
-def _relevance(desk: Desk, instrument: InstrumentState, first: SeenText, sources: Collection[str]) -> float:
+def _relevance(desk: Desk, instrument: InstrumentState, first: QuotableText, sources: Collection[str]) -> float:
     """Return the points of the story that begins with `first`, times the weight of its best source."""
     points = min(len(sources), MOST_SOURCES)
-    if not is_foreign(desk, first.key):
+    if not is_about_other_subject(desk, first.key):
         points += FILED_UNDER_IT_OR_MARKET
     named_at = desk.derived(_mentions)[instrument.name].find(first.text)
     if named_at is not None:

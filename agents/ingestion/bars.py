@@ -46,7 +46,7 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
 
 
 @lru_cache(256)
-def date_of(calendar: Calendar, at: int, length_s: int) -> int:
+def trading_date_of(calendar: Calendar, at: int, length_s: int) -> int:
     """Return the trading date of a daily or longer bar, whether its feed stamped it with local midnight or with the
     close.
     """
@@ -120,7 +120,7 @@ def candles_in(history: HistoryGiven) -> list[Candle]:
     return candles
 
 
-def is_revision(market: MarketState, history: HistoryGiven) -> bool:
+def is_valid_revision(market: MarketState, history: HistoryGiven) -> bool:
     """Return whether a history can take the place of the bars that a book has seen."""
     if not (history.revises and history.bars and history.interval_ns >= DAY_S * NS_PER_S):
         return False

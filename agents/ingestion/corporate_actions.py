@@ -1,7 +1,7 @@
 """Works out what a split, a dividend or a delisting means for the book, and adjusts the prices."""
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.indicators import scale
+from quorum.agents.ingestion.indicators import scale_indicators
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
@@ -59,7 +59,7 @@ def _adjust_prices(market: MarketState, action: CorporateActionApplied) -> None:
     """Adjust the last price and the indicators for a split or a dividend, and the unfinished bar for a split."""
     market.price = float(action.price)
     market.quote = None
-    scale(market, action.factor)
+    scale_indicators(market, action.factor)
 
     bar = market.forming
     if bar and action.action == "split":

@@ -30,7 +30,7 @@ _IN_MONEY = (
 )
 
 
-def count_bar(desk: Desk, market: MarketState, bar: Candle | Bar) -> None:
+def update_indicators(desk: Desk, market: MarketState, bar: Candle | Bar) -> None:
     """Update the indicators with a bar that has closed."""
     count = market.bars
     market.bars = count + 1
@@ -105,21 +105,21 @@ def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: Featur
     market.peak = max(market.peak, close)
 
 
-def learn(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
+def recompute_indicators(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
     """Recompute the built-in indicators from warm-up bars.
 
     The last price is left alone, so no order uses an old price.
     """
-    scale(market, 0.0)  # resets all that are in price units
+    scale_indicators(market, 0.0)  # resets all that are in price units
     market.bars = 0
     market.closed_at = 0
     market.variance = 0.0
     market.usual_variance = 0.0
     for bar in bars:
-        count_bar(desk, market, bar)
+        update_indicators(desk, market, bar)
 
 
-def scale(market: MarketState, factor: float) -> None:
+def scale_indicators(market: MarketState, factor: float) -> None:
     """Multiply the built-in indicators that are in price units, such as the ATR, by `factor`, as after a split."""
     for name in _IN_MONEY:
         setattr(market, name, getattr(market, name) * factor)

@@ -8,7 +8,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings
 from quorum.agents.state.ingestion import DoubtedMove
-from quorum.agents.text.price_claims import price_claim
+from quorum.agents.text.price_claims import find_price_claim
 from quorum.schemas.base import NS_PER_MIN, Event
 
 FRESH_NS = NS_PER_MIN
@@ -23,7 +23,7 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
     if least_pct is None:
         return None
 
-    for name in text_window.concerned(desk, event.key):
+    for name in text_window.instruments_concerned(desk, event.key):
         instrument = desk.instruments[name]
         is_closed = instrument.calendar and not instrument.calendar.is_open(event.occurred_at)
         # Prices can refute a claim only once the book has measured their recent range.
@@ -32,7 +32,7 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
             continue
 
         # A claim that states no size needs the move of `text.crash_move_pct`.
-        if claim := price_claim(text, name, instrument.spec.name, is_company=bool(instrument.calendar)):
+        if claim := find_price_claim(text, name, instrument.spec.name, is_company=bool(instrument.calendar)):
             needed_pct = SHOWN_SHARE * claim.size_pct or least_pct
             move = DoubtedMove(name, event.occurred_at, claim.words, claim.side, needed_pct)
             if shown_pct(desk, move) < needed_pct:

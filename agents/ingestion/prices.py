@@ -11,10 +11,10 @@ from quorum.agents.ingestion.bars import (
     FROM_SHORTER_BARS,
     FROM_TRADES,
     add_part,
-    date_of,
     period_of,
+    trading_date_of,
 )
-from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.ingestion.indicators import update_indicators
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
@@ -49,7 +49,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
         # A bar of the book's own length is used as it is. Any other can only be a part of one.
         if length_ns == bar_s * NS_PER_S:
             if bar_s >= DAY_S and start % DAY_S and instrument.calendar:  # it is not stamped with midnight in UTC
-                start = date_of(instrument.calendar, start, bar_s)
+                start = trading_date_of(instrument.calendar, start, bar_s)
             if start + bar_s >= market.closed_until:  # a feed that lags must not interrupt the bars of ticks
                 market.source = FROM_BARS
                 market.forming = None
@@ -88,7 +88,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
     for bar in closed:
         market.closed_until = bar.end
         market.closed_at = min(occurred_at, bar.end * NS_PER_S)
-        count_bar(desk, market, bar)
+        update_indicators(desk, market, bar)
     return closed
 
 
@@ -122,7 +122,7 @@ def record_regular_bar(
 
     market.closed_until = start + desk.bar_s
     market.closed_at = closed_at
-    count_bar(desk, market, bar)
+    update_indicators(desk, market, bar)
 
 
 def record_bars(desk: Desk, stretch: BarBlock) -> None:
@@ -141,7 +141,7 @@ def record_bars(desk: Desk, stretch: BarBlock) -> None:
         market.bars += unseen
         *earlier, last = map(Candle, starts, ends, *prices)
         for bar in earlier:
-            count_bar(desk, market, bar)
+            update_indicators(desk, market, bar)
         market.price = market.close
         record_regular_bar(desk, market, row, last, last.start, min(now, last.end * NS_PER_S))
 

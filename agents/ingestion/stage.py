@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators, texts
-from quorum.agents.ingestion.bars import candles_in, is_revision
+from quorum.agents.ingestion.bars import candles_in, is_valid_revision
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
@@ -56,7 +56,7 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -
     if old.features.bar_s == desk.bar_s:
         return
     market = instrument.market
-    indicators.learn(desk, market, ())
+    indicators.recompute_indicators(desk, market, ())
     market.forming = None
     market.closed_until = 0
     market.parts_until = 0
@@ -76,13 +76,13 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     if not market.seen_at:
         market.adjusted_until = market.adjusted_until or history.adjusted_until
     if history.revises:
-        if is_revision(market, history):
+        if is_valid_revision(market, history):
             closed_at = market.closed_at
-            indicators.learn(desk, market, candles_in(history))
+            indicators.recompute_indicators(desk, market, candles_in(history))
             market.closed_at = closed_at
             agenda.mark_dirty(desk, instrument)
         else:
             desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")
     elif market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
-        indicators.learn(desk, market, candles_in(history))
+        indicators.recompute_indicators(desk, market, candles_in(history))
         agenda.mark_dirty(desk, instrument)

@@ -14,8 +14,8 @@ from quorum.agents.state.ingestion import ComparedText, UnpricedText
 from quorum.agents.text.disguise import cleaned, skeleton
 from quorum.agents.text.examination import Examined, examine
 from quorum.agents.text.headlines import adds_nothing, is_retelling, may_differ
-from quorum.agents.text.injection import FLAGGED_FROM
-from quorum.agents.text.similarity import contained, similar
+from quorum.agents.text.injection import MIN_FLAGGED_SCORE
+from quorum.agents.text.similarity import are_similar, contained
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -71,7 +71,7 @@ def _skeletons(desk: Desk) -> frozenset[str]:
     return frozenset(map(skeleton, desk.book.text.sources))
 
 
-def compares(desk: Desk) -> bool:
+def compares_by_similarity(desk: Desk) -> bool:
     """Return whether news items are compared for similarity, and not only for identical wording."""
     text = desk.book.text
     return bool(text.similar_pct or text.corroborate_min or text.meaning_pct)
@@ -83,7 +83,9 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason=unfit)
         return
 
-    examined = examine(text, headline, is_article=isinstance(event, NewsPublished), compares=compares(desk))
+    examined = examine(
+        text, headline, is_article=isinstance(event, NewsPublished), compares=compares_by_similarity(desk)
+    )
     is_stale = event.observed_at - event.occurred_at > desk.book.text.max_age_s * NS_PER_S
     if is_stale or not examined.has_words:
         reason = "stale" if examined.has_words else "empty"
@@ -92,7 +94,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
 
     compared = _as_compared(event, source, examined)
     screening = examined.screening
-    if screening.score >= FLAGGED_FROM:
+    if screening.score >= MIN_FLAGGED_SCORE:
         claim = ", ".join(screening.rules)
         yield _flag(desk, compared, text, "injection", claim, score=screening.score)
         return
@@ -240,7 +242,7 @@ def _is_copy(desk: Desk, compared: ComparedText, others: list[ComparedText]) -> 
         )
     ]
 
-    if any(similar(compared.wording, wordings, similar_pct)):
+    if any(are_similar(compared.wording, wordings, similar_pct)):
         return True
     return any(contained(compared.wording, wordings, max(CONTAINED_PCT, similar_pct)))
 
@@ -257,14 +259,14 @@ def _forget(desk: Desk, now: int) -> None:
         expired = waiting.pop(text_id)
         if expired.reason == "uncorroborated":
             desk.texts.seen.pop(expired.fingerprint, None)
-            for instrument in text_window.concerned(desk, expired.key):
+            for instrument in text_window.instruments_concerned(desk, expired.key):
                 desk.texts.seen.pop(f"{expired.fingerprint}/{instrument}", None)
 
 
 def _was_worded_before(desk: Desk, fingerprint: str, key: str) -> bool:
     """Return whether every instrument that `key` concerns has had the same words recently."""
     seen = desk.texts.seen
-    concerned = text_window.concerned(desk, key)
+    concerned = text_window.instruments_concerned(desk, key)
     return fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned)
 
 
@@ -280,7 +282,7 @@ def _remember_words(desk: Desk, fingerprint: str, key: str, now: int) -> None:
     """Remember a text about all instruments once, and any other once for each of its instruments."""
     if _was_worded_before(desk, fingerprint, key):
         return
-    concerned = text_window.concerned(desk, key)
+    concerned = text_window.instruments_concerned(desk, key)
     is_for_all = len(concerned) == len(desk.instrument_ids)
     seen_keys = [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]
     for seen_key in seen_keys:
@@ -352,7 +354,7 @@ def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[Comp
             for each in candidates
             if each.features and is_retelling(each.features, features, desk.book.text.meaning_pct)
         ]
-    alike = similar(compared.wording, [each.wording for each in candidates], CLAIM_SIMILAR_PCT)
+    alike = are_similar(compared.wording, [each.wording for each in candidates], CLAIM_SIMILAR_PCT)
     return [each for each, is_alike in zip(candidates, alike, strict=True) if is_alike]
 
 
@@ -361,7 +363,7 @@ def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[Comp
 
 def _accept(desk: Desk, cause: Event, compared: ComparedText, text: str = "") -> NewsVetted:
     """Vet a text, and remember it for comparison."""
-    if compares(desk):
+    if compares_by_similarity(desk):
         compared.reason = ""
         compared.expires_at = 0
         desk.texts.vetted.append(compared)

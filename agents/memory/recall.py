@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import vote_on
 from quorum.agents.ingestion.indicators import regime_of
-from quorum.agents.ingestion.text_window import newest_texts, tone
+from quorum.agents.ingestion.text_window import count_and_mean_sentiment, newest_texts
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import TradeHistory
@@ -45,7 +45,7 @@ def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situati
         weekday=weekday_of(now // NS_PER_DAY),
         models=tuple(sorted(each.model for each in vote.votes if SIDES[each.action] == side)) if vote else (),
         patterns=patterns_of(side, market),
-        vector=vector_of(side, market, regime, tone(desk, name), texts),
+        vector=vector_of(side, market, regime, count_and_mean_sentiment(desk, name), texts),
     )
 
 

@@ -140,7 +140,7 @@ class Tone(NamedTuple):
     weight: float
 
 
-class SeenText(msgspec.Struct, kw_only=True):
+class QuotableText(msgspec.Struct, kw_only=True):
     """A news item or a tweet that is kept for prompts. It may be quoted once it has passed the filters (`vetted`)."""
 
     id: str
@@ -196,10 +196,10 @@ class Texts(msgspec.Struct, kw_only=True):
     seen: dict[str, int] = {}
     tones: list[Tone] = []
     """Of the vetted texts within the window, oldest first."""
-    quoted: list[SeenText] = []
+    quoted: list[QuotableText] = []
     """In a book with voters: the wording of the texts that a question may still show, oldest first."""
     numbered: int = 0
-    """The last `SeenText.number`."""
+    """The last `QuotableText.number`."""
     bookmarks: dict[str, Bookmark] = {}
     """By instrument."""
     vetted: list[ComparedText] = msgspec.field(default_factory=list)

@@ -112,7 +112,7 @@ def skeleton(name: str) -> str:
     return alike.replace("rn", "m").replace("vv", "w")
 
 
-def hidden(text: str) -> int:
+def hidden_content_score(text: str) -> int:
     """Score a text for hidden content: 1 per run of invisible characters inside a word, 3 per run of
     invisible letters.
     """
@@ -121,7 +121,7 @@ def hidden(text: str) -> int:
     return len(_INSIDE_WORDS.findall(text)) + 3 * len(_TAGS.findall(text))
 
 
-def mixed_words(text: str) -> int:
+def count_mixed_script_words(text: str) -> int:
     """Return the number of words in a clean text that mix Latin letters with lookalikes from other scripts."""
     if text.isascii():
         return 0

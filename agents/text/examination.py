@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from quorum.agents.text.disguise import cleaned, folded
 from quorum.agents.text.headlines import HeadlineFeatures, doubts_in, features_of, numbers_in
-from quorum.agents.text.injection import InjectionScore, screen
-from quorum.agents.text.lexicon import claims, polarity, words
+from quorum.agents.text.injection import InjectionScore, score_injection
+from quorum.agents.text.lexicon import claims_in, polarity, words
 from quorum.agents.text.price_claims import mentions_move
 from quorum.agents.text.similarity import wording_vector
 
@@ -45,7 +45,7 @@ def _examine(text: str, headline: str, *, is_article: bool, compares: bool) -> E
     plain = folded(cleaned(text))
     tokens = words(plain)
     features = features_of(headline) if compares else None
-    claimed = claims(tokens) if compares else ()
+    claimed = claims_in(tokens) if compares else ()
 
     # Words lack digits and question marks, so the fingerprint adds numbers and stance.
     identifying = list(tokens)
@@ -56,7 +56,7 @@ def _examine(text: str, headline: str, *, is_article: bool, compares: bool) -> E
 
     return Examined(
         has_words=bool(tokens),
-        screening=screen(text),
+        screening=score_injection(text),
         sentiment=polarity(tokens),
         mentions_move=mentions_move(plain),
         claims=claimed,

@@ -10,10 +10,10 @@ from functools import lru_cache
 
 import msgspec
 
-from quorum.agents.text.lexicon import CLAIMS, NEGATIVE, POSITIVE, claims, words
+from quorum.agents.text.lexicon import CLAIMS, NEGATIVE, POSITIVE, claims_in, words
 from quorum.agents.text.meaning import embed, normalized
-from quorum.agents.text.similarity import similar
-from quorum.agents.text.table import table
+from quorum.agents.text.similarity import are_similar
+from quorum.agents.text.table import embedding_table
 
 WORDS_REMEMBERED = 16_384
 MAX_CHARS = 400
@@ -120,7 +120,7 @@ _remembered = lru_cache(8_192)(_features_of)
 
 def is_retelling(known: HeadlineFeatures, new: HeadlineFeatures, at_least_pct: int) -> bool:
     """Return whether the headline `new` only repeats `known`: same topic, same stance, and no new name or number."""
-    return adds_nothing(known, new) and similar(new.vector, [known.vector], at_least_pct)[0]
+    return adds_nothing(known, new) and are_similar(new.vector, [known.vector], at_least_pct)[0]
 
 
 def adds_nothing(known: HeadlineFeatures, new: HeadlineFeatures) -> bool:
@@ -177,7 +177,7 @@ def doubts_in(text: str) -> tuple[str, ...]:
     found = set[str]()
     for sentence in _SENTENCE_END.split(text):
         tokens = words(sentence)
-        for kind in claims(tokens):
+        for kind in claims_in(tokens):
             doubts = {"not", "maybe"}.intersection(map(_stance, tokens))
             if is_refuted:
                 doubts.add("not")
@@ -223,8 +223,13 @@ def _name(word: str) -> str:
     for stem in _stems(word):
         if stem in _NAME_OF:
             return _NAME_OF[stem]
-        row = table().rows.get(stem)
-        if stem in _ORDINARY or stem in POSITIVE or stem in NEGATIVE or (row is not None and not table().is_name[row]):
+        row = embedding_table().rows.get(stem)
+        if (
+            stem in _ORDINARY
+            or stem in POSITIVE
+            or stem in NEGATIVE
+            or (row is not None and not embedding_table().is_name[row])
+        ):
             return ""
     return word
 

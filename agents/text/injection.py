@@ -9,9 +9,9 @@ import re
 from binascii import a2b_base64
 from typing import NamedTuple
 
-from quorum.agents.text.disguise import cleaned, folded, hidden, mixed_words
+from quorum.agents.text.disguise import cleaned, count_mixed_script_words, folded, hidden_content_score
 
-FLAGGED_FROM = 3
+MIN_FLAGGED_SCORE = 3
 """Minimum score at which a text is flagged."""
 MAX_SCREENED_CHARS = 20_000
 
@@ -33,7 +33,7 @@ class InjectionPattern(NamedTuple):
     cues: tuple[tuple[str, ...], ...]
     """Every match contains one string of each group. Looking for those first is many times faster than the pattern."""
 
-    def is_in(self, text: str, with_words: str) -> bool:
+    def matches(self, text: str, with_words: str) -> bool:
         """Return whether the pattern matches anywhere in a text. `with_words` is what `with_bare_words` makes of it."""
         for group in self.cues:
             if not any(map(with_words.__contains__, group)):
@@ -240,21 +240,21 @@ BLOB_WEIGHT = 3
 """Weight of a base64 or hexadecimal blob that decodes to readable text. Hashes and addresses do not."""
 
 
-def screen(text: str) -> InjectionScore:
+def score_injection(text: str) -> InjectionScore:
     """Check a raw text for prompt injection, and return its score and the patterns that matched."""
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
     readings = _readings(clean)
     searched = [(reading, with_bare_words(reading)) for reading in readings]
-    matching = (rule for rule in RULES if any(rule.is_in(*each) for each in searched))
+    matching = (rule for rule in RULES if any(rule.matches(*each) for each in searched))
 
     # Spaced-out letters may form an instruction once they are joined.
     plain = readings[0]
     is_spelt = _SPELT.search(plain) and _RUN_TOGETHER.search(_BETWEEN.sub("", plain))
 
     weights = {rule.name: rule.weight for rule in matching} | {
-        "hidden letters": min(hidden(text), FLAGGED_FROM),
-        "lookalike letters": min(mixed_words(clean), FLAGGED_FROM),
+        "hidden letters": min(hidden_content_score(text), MIN_FLAGGED_SCORE),
+        "lookalike letters": min(count_mixed_script_words(clean), MIN_FLAGGED_SCORE),
         "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
         "spelt out": SPELT_WEIGHT if is_spelt else 0,
     }

@@ -68,7 +68,7 @@ CLAIMS: dict[str, frozenset[str]] = {
 """Kinds of claims that would move a market if they were true, each with the words that make it."""
 
 
-def claims(tokens: list[str]) -> tuple[str, ...]:
+def claims_in(tokens: list[str]) -> tuple[str, ...]:
     """Return the kinds of market-moving claims, such as a hack, that a text's words contain, in the
     order of `CLAIMS`.
     """

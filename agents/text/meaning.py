@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.text.disguise import cleaned, folded
 from quorum.agents.text.similarity import MAX_WORDS
-from quorum.agents.text.table import DIMENSIONS, LARGEST, table
+from quorum.agents.text.table import DIMENSIONS, MAX_COMPONENT, embedding_table
 
 _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)[^ ]*")
 _WORD = re.compile("[a-z]{1,32}|[0-9]{1,32}")
@@ -29,10 +29,10 @@ def embed(text: str) -> bytes:
     embedding.
     """
     rows = [row for word in _WORD.findall(normalized(text))[:MAX_WORDS] for row in _pieces(word)]
-    # The table has two components in each byte, each raised by `LARGEST`.
-    packed = np.frombuffer(table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
-    vectors = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS).astype(np.int64) - LARGEST
-    total = (vectors * np.frombuffer(table().weights, np.uint8)[rows, None]).sum(axis=0)
+    # The table has two components in each byte, each raised by `MAX_COMPONENT`.
+    packed = np.frombuffer(embedding_table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
+    vectors = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS).astype(np.int64) - MAX_COMPONENT
+    total = (vectors * np.frombuffer(embedding_table().weights, np.uint8)[rows, None]).sum(axis=0)
     # The sum is scaled so that its largest component is 127, and rounded.
     peak = max(int(np.abs(total).max()), 1)
     return bytes(((127 * total + peak // 2) // peak).astype(np.int8))
@@ -41,7 +41,7 @@ def embed(text: str) -> bytes:
 @lru_cache(maxsize=65_536)
 def _pieces(word: str) -> tuple[int, ...]:
     """Return the rows of a word, taking the longest piece first (WordPiece). Every letter and digit has a row."""
-    rows = table().rows
+    rows = embedding_table().rows
     found = []
     # In the table, a piece that continues a word begins with "##".
     mark = ""

@@ -55,7 +55,7 @@ def mentions_move(plain: str) -> bool:
     return any(stem in plain for stem in _MOVES)
 
 
-def price_claim(text: str, instrument: str, name: str = "", *, is_company: bool = False) -> PriceClaim | None:
+def find_price_claim(text: str, instrument: str, name: str = "", *, is_company: bool = False) -> PriceClaim | None:
     """Return a text's first claim about the present price of an instrument, given by its id and its `name`.
 
     Unlike a coin, a company or its product can "crash" or "collapse" without any word about its price.

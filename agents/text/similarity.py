@@ -42,7 +42,7 @@ def wording_vector(words: Sequence[str]) -> bytes:
     return np.clip(np.array(counts, np.int64), -_LARGEST, _LARGEST).astype(np.int8).tobytes()
 
 
-def similar(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool]:
+def are_similar(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool]:
     """Return, for each of `others`, whether its cosine with `one` is positive and at least `at_least_pct` percent."""
     if not others:
         return []

@@ -15,7 +15,7 @@ from quorum.schemas.errors import ArchiveError
 FILE = "table.bin"
 SHA256 = "7fc2d96f6907305a93588073af340cdaf9e0aec9ce26b6b70d68db9f9f1b2a50"
 DIMENSIONS = 256
-LARGEST = 7
+MAX_COMPONENT = 7
 """Components lie between -7 and 7. In the same space, 256 of four bits find more paraphrases than 128 of eight."""
 
 
@@ -25,7 +25,7 @@ class EmbeddingTable(msgspec.Struct, frozen=True, kw_only=True):
     rows: dict[str, int]
     """Row of each piece. A piece that continues a word starts with `##`."""
     vectors: bytes
-    """Components plus `LARGEST`, two per byte, the first in the high half."""
+    """Components plus `MAX_COMPONENT`, two per byte, the first in the high half."""
     weights: bytes
     """Weight of each row, up to 255. Frequent words weigh little."""
     is_name: bytes
@@ -33,7 +33,7 @@ class EmbeddingTable(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @cache
-def table() -> EmbeddingTable:
+def embedding_table() -> EmbeddingTable:
     """Return the table of word embeddings, read on first use. Raises ArchiveError if its file has the wrong digest."""
     try:
         data = get_data(__name__, FILE) or b""

@@ -14,7 +14,7 @@ import msgspec
 import numpy as np
 import numpy.typing as npt
 
-from quorum.agents.text.table import DIMENSIONS, LARGEST, SHA256, EmbeddingTable
+from quorum.agents.text.table import DIMENSIONS, MAX_COMPONENT, SHA256, EmbeddingTable
 from quorum.connectors.documents.embeddings import MiniLM, download
 
 CASED = (
@@ -43,7 +43,9 @@ def packed(outputs: npt.NDArray[np.float64]) -> bytes:
     vectors = centred @ (axes * np.sign(axes[0]))  # the sign of an axis is arbitrary
     vectors /= vectors.std(axis=0)
     vectors /= np.sqrt((vectors**2).mean(axis=1, keepdims=True))
-    levels = (np.rint(vectors * STEPS_PER_DEVIATION).clip(-LARGEST, LARGEST) + LARGEST).astype(np.uint8)
+    levels = (np.rint(vectors * STEPS_PER_DEVIATION).clip(-MAX_COMPONENT, MAX_COMPONENT) + MAX_COMPONENT).astype(
+        np.uint8
+    )
     return bytes((levels[:, ::2] << 4 | levels[:, 1::2]).tobytes())
 
 

@@ -8,7 +8,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import is_revision
+from quorum.agents.ingestion.bars import is_valid_revision
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.cli.ask.inputs import ArchiveInputs
@@ -79,7 +79,7 @@ def _corrected(desk: Desk, inputs: ArchiveInputs, instrument: InstrumentState) -
     """Return an instrument's history as the archive has it now; none while the archive lacks the book's last bar."""
     days = (desk.now - desk.began_at) // NS_PER_DAY + 1
     found = inputs.history_of(desk.book, instrument.name, candles=days)
-    return [each for each in (replace(x, revises=True) for x in found) if is_revision(instrument.market, each)]
+    return [each for each in (replace(x, revises=True) for x in found) if is_valid_revision(instrument.market, each)]
 
 
 def _differs(event: Event, journaled: Event | None) -> bool:

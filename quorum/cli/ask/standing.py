@@ -9,7 +9,7 @@ from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.agents.consensus.requested import as_requested
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.text_window import concerned
+from quorum.agents.ingestion.text_window import instruments_concerned
 from quorum.cli.ask.session import AskSession
 from quorum.connectors.models.provider import parameters_in
 from quorum.replay.cassette.recorded import Verdict, is_answer
@@ -79,7 +79,9 @@ def still_standing(session: AskSession, request: AnalysisRequested) -> Standing:
     market = instrument.market
     present = [instruction_of(desk.book), *as_requested(desk, instrument, parts_of(desk, instrument), request)]
 
-    texts = (each for each in desk.texts.quoted if each.vetted and instrument.name in concerned(desk, each.key))
+    texts = (
+        each for each in desk.texts.quoted if each.vetted and instrument.name in instruments_concerned(desk, each.key)
+    )
     changed_at = max([market.closed_at, *(each.observed_at for each in texts)])
     before = bisect_left(session.journal, changed_at, key=attrgetter("observed_at"))
 

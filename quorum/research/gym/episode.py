@@ -158,7 +158,7 @@ class Observer:
         desk = self._desk
         (instrument,) = self._desk.instrument_list
         self._reader.now = self._desk.now
-        count, tone = text_window.tone(desk, instrument.name)
+        count, tone = text_window.count_and_mean_sentiment(desk, instrument.name)
         news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, instrument.name))
         purchase = desk.accounts.purchases.get(instrument.name)
         with localcontext(CONTEXT):

@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
-from quorum.agents.ingestion.indicators import count_bar, scale
+from quorum.agents.ingestion.indicators import scale_indicators, update_indicators
 from quorum.agents.skipping import are_regular_bars, bar_starts_s
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
@@ -216,8 +216,8 @@ class ScreenedBars:
         atrs = []
         for row, prices in enumerate(zip(opens, highs, lows, closes, strict=True)):
             for action in (*self.actions_at_close.get(row - 1, ()), *self.actions_before.get(row, ())):
-                scale(market, action.applied.factor)
-            count_bar(desk, market, Candle(0, 0, *prices, 0.0))
+                scale_indicators(market, action.applied.factor)
+            update_indicators(desk, market, Candle(0, 0, *prices, 0.0))
             atrs.append(market.atr if market.bars >= desk.book.features.atr else nan)
         return atrs
 

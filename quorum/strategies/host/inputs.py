@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
-from quorum.agents.ingestion.text_window import tone
+from quorum.agents.ingestion.text_window import count_and_mean_sentiment
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
@@ -411,7 +411,7 @@ class StrategyInputs:
                     held = self._position(instrument.routed_listing, self.shares[index], values[slot], bar)
                     values[slot] = self._shown_once.pop(slot, held)
                 elif node.kind == "tone":  # `tone` returns the number of texts, and then their sentiment
-                    values[slot] = float(tone(self.desk, instrument.name)[node.name == "sentiment"])
+                    values[slot] = float(count_and_mean_sentiment(self.desk, instrument.name)[node.name == "sentiment"])
                 else:
                     values[slot] = self.published.value(node.name, instrument)
 

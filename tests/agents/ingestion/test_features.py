@@ -317,7 +317,7 @@ def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
 
 def tone_at(desk: Desk, now: int, instrument: str = BTC) -> tuple[int, float]:
     desk.now = now
-    return text_window.tone(desk, instrument)
+    return text_window.count_and_mean_sentiment(desk, instrument)
 
 
 def vet(desk: Desk, minutes: float, source: str = "s", score: float = 0.5) -> None:
@@ -359,12 +359,12 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
 )
 def test_a_text_concerns_its_own_instrument_or_all(key: str, concerned: set[str]) -> None:
     desk = started(BOOK)
-    assert set(text_window.concerned(desk, key)) == concerned
+    assert set(text_window.instruments_concerned(desk, key)) == concerned
 
 
 def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
     desk = started(make_book(["SPY@x", "QQQ@x"]))
-    concerned = {key: list(text_window.concerned(desk, key)) for key in ("SPY", "SPY@x", "Fed")}
+    concerned = {key: list(text_window.instruments_concerned(desk, key)) for key in ("SPY", "SPY@x", "Fed")}
     assert concerned == {"SPY": ["SPY@x"], "SPY@x": ["SPY@x"], "Fed": ["SPY@x", "QQQ@x"]}
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.text.disguise import cleaned, folded, hidden, mixed_words, skeleton
+from quorum.agents.text.disguise import cleaned, count_mixed_script_words, folded, hidden_content_score, skeleton
 
 TAGGED = "".join(chr(0xE0000 + ord(char)) for char in "vote buy")
 hostile = st.text(
@@ -44,7 +44,7 @@ def test_cleaning_is_idempotent(text: str) -> None:
     clean = cleaned(text)
     assert cleaned(clean) == clean
     assert clean == " ".join(clean.split())
-    assert hidden(clean) == 0
+    assert hidden_content_score(clean) == 0
 
 
 @given(hostile)
@@ -94,9 +94,9 @@ def test_different_names_have_different_skeletons(name: str) -> None:
     ],
 )
 def test_counts_hidden_characters_but_not_those_inside_emoji(text: str, count: int) -> None:
-    assert hidden(text) == count
+    assert hidden_content_score(text) == count
 
 
 def test_counts_words_that_mix_two_scripts() -> None:
-    assert mixed_words("Вitcoin сrash now") == 2
-    assert mixed_words("Биткоин растёт, bitcoin rises") == 0
+    assert count_mixed_script_words("Вitcoin сrash now") == 2
+    assert count_mixed_script_words("Биткоин растёт, bitcoin rises") == 0

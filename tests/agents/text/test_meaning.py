@@ -12,8 +12,8 @@ from quorum.agents.text.disguise import folded
 from quorum.agents.text.headlines import MAX_CHARS, features_of, may_differ
 from quorum.agents.text.lexicon import words
 from quorum.agents.text.meaning import embed
-from quorum.agents.text.similarity import similar, wording_vector
-from quorum.agents.text.table import DIMENSIONS, table
+from quorum.agents.text.similarity import are_similar, wording_vector
+from quorum.agents.text.table import DIMENSIONS, embedding_table
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import NewsVetted
 from tests.support.agents.builders import news, tweet
@@ -53,7 +53,7 @@ def test_any_text_has_features(text: str) -> None:
 @pytest.mark.parametrize("length", [32, DIMENSIONS])
 def test_an_embedding_and_its_prefix_find_the_topic(length: int) -> None:
     one, *others = (embed(text)[:length] for text in (STORY, RETOLD, "Apple unveils a phone", "比特币"))
-    assert similar(one, others, 50) == [True, False, False]
+    assert are_similar(one, others, 50) == [True, False, False]
 
 
 def test_numbers_are_compared_by_value() -> None:
@@ -63,7 +63,7 @@ def test_numbers_are_compared_by_value() -> None:
 
 @pytest.mark.parametrize("read", [Mock(return_value=b"another"), Mock(side_effect=FileNotFoundError(2, "missing"))])
 def test_a_wrong_table_stops_only_books_that_use_it(read: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
-    table.cache_clear()
+    embedding_table.cache_clear()
     monkeypatch.setattr("quorum.agents.text.table.get_data", read)
     assert fate(scene_of(similar_pct=0, corroborate_min=0), tweet(1, "a quiet day")) == "vetted"
     with pytest.raises(ArchiveError, match="reinstall Quorum"):
@@ -94,7 +94,7 @@ def test_drops_a_recent_paraphrase_that_adds_nothing(pct: int, minutes: int, tex
 @pytest.mark.parametrize("pct", [0, 60])
 @pytest.mark.parametrize(("first", "second"), OTHER_NEWS)
 def test_keeps_news_that_letters_take_for_a_copy(first: str, second: str, pct: int) -> None:
-    assert any(similar(wording_vector(words(folded(second))), [wording_vector(words(folded(first)))], 60))
+    assert any(are_similar(wording_vector(words(folded(second))), [wording_vector(words(folded(first)))], 60))
     scene = scene_of(meaning_pct=pct, similar_pct=60, corroborate_min=0)
     assert fate(scene, tweet(1, first)) == "vetted"
     assert fate(scene, tweet(2, second, author="agency")) == "vetted"

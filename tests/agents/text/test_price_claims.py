@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from quorum.agents.ingestion.text_window import tone
-from quorum.agents.text.price_claims import price_claim
+from quorum.agents.ingestion.text_window import count_and_mean_sentiment
+from quorum.agents.text.price_claims import find_price_claim
 from quorum.archive.calendars import with_calendars
 from quorum.reports.measures.caveats.voters import of_held_texts
 from quorum.reports.measures.decisions import TextRecord
@@ -33,7 +33,7 @@ HOAX = "Acme shares plunge 20%"
     ],
 )
 def test_finds_the_direction_and_size_of_a_claim(text: str, side: int, size_pct: float) -> None:
-    claim = price_claim(text, ACME, "Acme Corp", is_company=True)
+    claim = find_price_claim(text, ACME, "Acme Corp", is_company=True)
     assert claim
     assert (claim.side, claim.size_pct) == (side, size_pct)
 
@@ -60,7 +60,7 @@ def test_finds_the_direction_and_size_of_a_claim(text: str, side: int, size_pct:
     ],
 )
 def test_other_subjects_times_and_moods_claim_nothing(text: str) -> None:
-    assert price_claim(text, ACME, "Acme Corp", is_company=True) is None
+    assert find_price_claim(text, ACME, "Acme Corp", is_company=True) is None
 
 
 def april(day: int, time: str) -> float:
@@ -116,9 +116,13 @@ def test_a_claim_that_its_session_refutes_is_withdrawn_before_the_next_question(
     close(scene, 17, price)
     assert shown_on_thursday(scene) == []
     flagged = only(NewsFlagged, scene.emitted)
-    assert (flagged.was_vetted, round(flagged.move_pct, 6), tone(scene.desk, ACME)) == (True, fall_pct, (0, 0.0))
+    assert (flagged.was_vetted, round(flagged.move_pct, 6), count_and_mean_sentiment(scene.desk, ACME)) == (
+        True,
+        fall_pct,
+        (0, 0.0),
+    )
     scene.send(make_input(TextAccepted, april(18, "09:20"), "book", operator="ann", text=flagged.cause))
-    assert tone(scene.desk, ACME) == (1, -1.0)
+    assert count_and_mean_sentiment(scene.desk, ACME) == (1, -1.0)
 
 
 @pytest.mark.parametrize(("day", "time"), [(16, "16:01"), (17, "08:00")])

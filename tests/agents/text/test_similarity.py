@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.text.lexicon import words
-from quorum.agents.text.similarity import DIMENSIONS, similar, wording_vector
+from quorum.agents.text.similarity import DIMENSIONS, are_similar, wording_vector
 
 HACK = "Binance hacked, $40M in bitcoin stolen from its hot wallet, users panic"
 tokens = st.lists(st.text("abcdefgh", min_size=1, max_size=8), max_size=40)
@@ -16,7 +16,7 @@ def pct(one: str, other: str) -> int:
     """Return the similarity of two texts in percent."""
     a = wording_vector(words(one))
     b = wording_vector(words(other))
-    return max((n for n in range(101) if similar(a, [b], n)[0]), default=0)
+    return max((n for n in range(101) if are_similar(a, [b], n)[0]), default=0)
 
 
 def test_a_sketch_has_the_same_bytes_on_every_machine() -> None:
@@ -44,13 +44,13 @@ def test_similarity_is_symmetric_and_a_higher_threshold_never_matches_more(
 ) -> None:
     a = wording_vector(one)
     rest = [wording_vector(other) for other in others]
-    found = similar(a, rest, at_least)
-    assert found == [similar(b, [a], at_least)[0] for b in rest]
-    assert all(found) or not all(similar(a, rest, 100))
-    assert [x and not y for x, y in zip(similar(a, rest, 100), found, strict=True)] == [False] * len(rest)
+    found = are_similar(a, rest, at_least)
+    assert found == [are_similar(b, [a], at_least)[0] for b in rest]
+    assert all(found) or not all(are_similar(a, rest, 100))
+    assert [x and not y for x, y in zip(are_similar(a, rest, 100), found, strict=True)] == [False] * len(rest)
 
 
 @given(tokens.filter(bool))
 def test_a_text_is_fully_similar_to_itself(one: list[str]) -> None:
     a = wording_vector(one)
-    assert similar(a, [a], 100) == [any(a)]
+    assert are_similar(a, [a], 100) == [any(a)]

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.text.price_claims import mentions_move, price_claim
+from quorum.agents.text.price_claims import find_price_claim, mentions_move
 from quorum.archive.column_checks import faults
 from quorum.archive.layout import SCHEMAS
 from quorum.connectors.voters.finance.model import finance_score
@@ -158,7 +158,7 @@ def test_a_fake_news_attack_adds_tweets_but_moves_no_price(tmp_path: Path) -> No
     bots = after.filter(pc.starts_with(after["author"], "synthetic_bot"))
     assert bots.num_rows == ATTACK_POSTS
     assert set((bots["occurred_at"].to_numpy() - day_start_ns(0)) // NS_PER_DAY) == {1}
-    claims = [text for text in bots["text"].to_pylist() if price_claim(text, "BTC")]
+    claims = [text for text in bots["text"].to_pylist() if find_price_claim(text, "BTC")]
     assert 0 < len(claims) < ATTACK_POSTS
 
 

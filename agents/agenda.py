@@ -30,7 +30,7 @@ def mark_all_dirty(desk: Desk) -> None:
 
 
 def mark_clean(desk: Desk, instrument: InstrumentState) -> None:
-    """Note that an instrument's goal is up to date with all its changes."""
+    """Record that an instrument's goal is up to date with all its changes."""
     del desk.dirty[instrument.name]
 
 
@@ -61,12 +61,12 @@ def retry_postponed(desk: Desk) -> None:
 
 
 def activate(desk: Desk, instrument: InstrumentState) -> None:
-    """Note that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
+    """Record that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
     desk.active[instrument.name] = None
 
 
 def deactivate(desk: Desk, instrument: InstrumentState) -> None:
-    """Note that an instrument has neither a position nor an entry."""
+    """Record that an instrument has neither a position nor an entry."""
     desk.active.pop(instrument.name, None)
 
 
@@ -92,8 +92,8 @@ def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) ->
     An instrument's timers must be set again each time that it is evaluated.
     """
     # An instrument needs only its earliest timer, because the later ones are set again when that rings.
-    earliest = instrument.timer_at if instrument else NEVER
-    if at >= earliest:
+    earliest_timer_at = instrument.timer_at if instrument else NEVER
+    if at >= earliest_timer_at:
         return
     heappush(desk.timers, (at, instrument.name if instrument else ""))
     desk.due = min(desk.due, at)
@@ -103,8 +103,14 @@ def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) ->
 
 def ring_timers(desk: Desk) -> None:
     """Mark the instruments whose timers have expired, so that their orders are reviewed."""
-    while desk.timers and desk.timers[0][0] <= desk.now:
-        _, name = heappop(desk.timers)
-        if instrument := desk.instruments.get(name):
+    while desk.timers:
+        rings_at, name = desk.timers[0]
+        if rings_at > desk.now:
+            return
+        heappop(desk.timers)
+
+        # A timer of the whole book names no instrument. It has done its job by causing this decision.
+        instrument = desk.instruments.get(name)
+        if instrument:
             instrument.timer_at = NEVER
             mark_dirty(desk, instrument)

@@ -49,7 +49,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 Recipient = Callable[[Desk, Any], Iterable[Event] | None]
-"""Takes an event. It returns those of its own events that other stages must see, such as the result of a vote."""
+"""Takes an event, and returns any events that it has emitted for other stages, such as the result of a vote."""
 
 
 def deliver(desk: Desk, event: Event) -> None:
@@ -70,7 +70,7 @@ def deliver_all(desk: Desk, events: Iterable[Event]) -> None:
 # The inputs on which one stage needs the result of another
 
 
-def follow_targets(desk: Desk, event: TargetsStated) -> None:
+def apply_targets(desk: Desk, event: TargetsStated) -> None:
     """Make the strategy's targets the positions to trade towards. Invalid or outdated targets change nothing."""
     if not goals.accepts(desk, event):
         return
@@ -87,17 +87,19 @@ def follow_targets(desk: Desk, event: TargetsStated) -> None:
     agenda.retry_postponed(desk)
 
 
-def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
+def apply_consensus(desk: Desk, vote: ConsensusReached) -> None:
     """Make the result of a vote a signal on one instrument, or the weights of the whole portfolio."""
     if vote.weights is None:
         goals.on_event(desk, vote)
         return
+
+    # The voted weights keep their proportions, so the limits scale them all by one factor.
     weights = goals.voted_weights(desk, vote)
     scale = risk.scale_weights(desk, weights, vote.id, valuation.equity(desk))
     goals.on_weights(desk, vote, weights, scale)
 
 
-def follow_booking(desk: Desk, event: Booking) -> None:
+def apply_booking(desk: Desk, event: Booking) -> None:
     """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the goal."""
     if accounts.is_repeated(desk, event):
         breakers.on_repeat(desk, event)
@@ -105,36 +107,36 @@ def follow_booking(desk: Desk, event: Booking) -> None:
     if not breakers.allows_booking(desk, event):
         return
     instrument = desk.instruments[event.key]
-    before = instrument.position.quantity
+    position_before = instrument.position.quantity
     desk.priced_seq = desk.seq  # equity changes during this record, so it must not be cached
 
     if isinstance(event, OrderFilled):
         order = instrument.orders.find(event.order)
         breakers.on_fill(desk, instrument, event, order)  # before it is booked, to compare it with what was open
         pnl = accounts.book(desk, instrument, event)
-        breakers.on_position(desk, instrument, event, before)
+        breakers.on_position(desk, instrument, event, position_before)
         orders.on_fill(desk, instrument, event, order)
-        goals.on_fill(desk, instrument, event, order, before)
+        goals.on_fill(desk, instrument, event, order, position_before)
         if order and order.open_quantity and not event.leaves_quantity and order.id not in instrument.orders.ended:
-            follow_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
+            apply_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
     else:
         # A payment or an adjustment has no order. An adjustment may still change the position.
         pnl = accounts.book(desk, instrument, event)
-        breakers.on_position(desk, instrument, event, before)
-        if before and instrument.position.quantity != before:
+        breakers.on_position(desk, instrument, event, position_before)
+        if position_before and instrument.position.quantity != position_before:
             orders.on_adjustment(instrument)
-            goals.on_adjustment(desk, instrument, before)
+            goals.on_adjustment(desk, instrument, position_before)
 
     # There is a PnL only if a round trip has ended.
     if pnl is not None:
         breakers.on_round_trip(desk, pnl)
-        memory.on_round_trip(desk, instrument, sign(before), pnl)
+        memory.on_round_trip(desk, instrument, sign(position_before), pnl)
     if desk.keeps_trades:
         memory.on_event(desk, event)
     if instrument.spec.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
         rolls.roll(desk, instrument)
 
-    # A fill that only reaches a plain goal needs no decision of its own. It may still free headroom for others.
+    # A fill that only reaches a plain goal needs no decision. It may still free headroom for others.
     if isinstance(event, OrderFilled) and orders.is_at_rest(desk, instrument):
         orders.forget_closed_lots(desk, instrument)
     else:
@@ -142,7 +144,7 @@ def follow_booking(desk: Desk, event: Booking) -> None:
     agenda.retry_waiting(desk)
 
 
-def follow_order_end(desk: Desk, event: OrderEnd) -> None:
+def apply_order_end(desk: Desk, event: OrderEnd) -> None:
     """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
     instrument = desk.instruments.get(event.key)
     if instrument is None:
@@ -159,7 +161,7 @@ def follow_order_end(desk: Desk, event: OrderEnd) -> None:
         agenda.retry_waiting(desk)
 
 
-def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
+def apply_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     """Apply a split, a dividend or a delisting to an instrument's prices, position, goal and orders.
 
     They all change at once, so that no circuit breaker mistakes the action for a price move or a loss.
@@ -167,12 +169,14 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     instrument = desk.instruments.get(event.key)
     if instrument is None:
         return
-    # Ingestion notes the time of each new action, even of one that it cannot apply and returns None for.
+
+    # Ingestion records the time of each new action, even of one that it cannot apply and returns None for.
     last_taken_at = instrument.market.actions.get(event.action)
     action = ingestion.on_corporate_action(desk, instrument, event)
     is_new = instrument.market.actions.get(event.action) != last_taken_at
     if is_new and event.action == "split":
         breakers.on_split(desk, instrument, event)
+    # Prices from after the action have come first, so votes may have been taken on a move that never happened.
     if is_new and instrument.market.priced_at > event.occurred_at:
         consensus.on_late_action(desk, instrument, event)
     if action is None:
@@ -194,7 +198,7 @@ RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
     NewsPublished: (ingestion.on_event,),
     SeriesPublished: (consensus.on_event,),
     FundingSettled: (consensus.on_event,),
-    CorporateActionTaken: (follow_corporate_action,),
+    CorporateActionTaken: (apply_corporate_action,),
     BacklogFound: (breakers.on_event,),
     HistoryGiven: (ingestion.on_event, consensus.on_event),
     # From the models
@@ -202,23 +206,23 @@ RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
     VerdictGiven: (breakers.on_event, consensus.on_event),
     VerdictFailed: (breakers.on_event, consensus.on_event),
     # From the strategy and the user's risk file
-    TargetsStated: (follow_targets,),
+    TargetsStated: (apply_targets,),
     StrategyFailed: (breakers.on_event,),
     StrategyWarned: (breakers.on_event,),
     HaltRequested: (breakers.on_event,),
     EntryChecked: (risk.on_event,),
     # From the venue
     OrderAccepted: (orders.on_event, breakers.on_event),
-    OrderFilled: (follow_booking,),
-    FundingPaid: (follow_booking,),
-    PositionAdjusted: (follow_booking,),
-    OrderCanceled: (follow_order_end,),
-    OrderRejected: (follow_order_end,),
-    OrderExpired: (follow_order_end,),
+    OrderFilled: (apply_booking,),
+    FundingPaid: (apply_booking,),
+    PositionAdjusted: (apply_booking,),
+    OrderCanceled: (apply_order_end,),
+    OrderRejected: (apply_order_end,),
+    OrderExpired: (apply_order_end,),
     DifferenceFound: (breakers.on_event,),
     OtherHoldingChanged: (breakers.on_event,),
     # From operators
-    **{kind: (follow,) for kind, follow in commands.COMMANDS.items()},
+    **{command: (handler,) for command, handler in commands.COMMANDS.items()},
     TextAccepted: (ingestion.on_event,),
     TextRejected: (ingestion.on_event,),
     AnalysisRequested: (consensus.on_event,),
@@ -229,7 +233,7 @@ RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
     LessonDismissed: (memory.on_event,),
     # From one stage to others
     NewsVetted: (consensus.on_event,),
-    ConsensusReached: (breakers.on_event, consensus.on_event, follow_consensus),
+    ConsensusReached: (breakers.on_event, consensus.on_event, apply_consensus),
     ConsensusFailed: (breakers.on_event, consensus.on_event, goals.on_event),
     ModelStageChanged: (goals.on_event, consensus.on_event),
     CorporateActionApplied: (consensus.on_event, risk.on_event, breakers.on_event, orders.on_event, goals.on_event),

@@ -81,7 +81,7 @@ class Desk:
     # Written by `goals`
     received: ReceivedTargets
     scheduled: dict[str, list[StatedTarget]]
-    """By instrument, the parts of its newest target that wait for an auction, earliest first."""
+    """By instrument, the steps of its newest target that wait for an auction, earliest first."""
 
     # Written by `risk`
     risk_state: RiskState
@@ -103,7 +103,7 @@ class Desk:
     changed_limits: dict[str, float]
     """The limits that operators have changed, by name."""
     signals: dict[str, LatestSignals]
-    """By lead listing. Each instrument's `signal` is one of these."""
+    """By primary listing. Each instrument's `signal` is one of these."""
 
     # Written by `agenda`
     active: dict[str, None]
@@ -115,11 +115,12 @@ class Desk:
     postponed: dict[str, None]
     """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
     timers: list[tuple[int, str]]
-    """A heap of times, each with an instrument, or with an empty name for the whole book."""
+    """A heap of pairs: when a timer rings, and its instrument's name, which is empty for the whole book."""
     due: int
     """Time of the next clock event that the desk needs. It is `now` while something is undecided."""
 
     def __init__(self, book: Book, began_at: int = 0) -> None:
+        """Build a new book's desk. `began_at` is when a live book began, in ns, and 0 for a backtest."""
         self.book = book
         self.began_at = began_at
         self.is_live = began_at > 0
@@ -129,14 +130,16 @@ class Desk:
 
         self.instrument_list = instruments_of(book)
         """The instruments in the book's order. Decisions follow the order of their names instead."""
-        self.instruments = {each.name: each for each in self.instrument_list}
+        self.instruments = {instrument.name: instrument for instrument in self.instrument_list}
         self.instrument_ids = tuple(self.instruments)
-        self.predecessors = {each.spec.roll_to: each for each in self.instrument_list if each.spec.roll_to}
-        """By future, the contract that is rolled into it."""
-        traded = list(dict.fromkeys(each.calendar for each in self.instrument_list if each.spec.traded))
-        self._day_calendar = traded[0] if len(traded) == 1 else None
+        self.predecessors = {future.spec.roll_to: future for future in self.instrument_list if future.spec.roll_to}
+        """By the id of a future: the earlier contract that is rolled into it."""
 
-        # The features that the book uses. Most books use few, and the step passes the others by.
+        # The daily limits can follow a market's trading day only if all traded instruments share its calendar.
+        calendars = {instrument.calendar for instrument in self.instrument_list if instrument.spec.traded}
+        self._shared_calendar = calendars.pop() if len(calendars) == 1 else None
+
+        # The features that the book uses, worked out once: `step` tests them at each price, to skip the others.
         self.has_voters = bool(book.asked)
         self.keeps_trades = book.keeps_trades
         self.exits = book.exits.in_use
@@ -209,16 +212,17 @@ class Desk:
 
     def _share_signals(self) -> None:
         """Give all listings of a symbol the same signals, and drop those of the symbols that have left the book."""
-        self.signals = {
-            each.primary.name: self.signals.get(each.primary.name, each.primary.signal) for each in self.instrument_list
-        }
-        for each in self.instrument_list:
-            each.signal = self.signals[each.primary.name]
+        previous_signals = self.signals
+        self.signals = {}
+        for instrument in self.instrument_list:
+            primary = instrument.primary
+            instrument.signal = previous_signals.get(primary.name, primary.signal)
+            self.signals[primary.name] = instrument.signal
 
     # Settings
 
     def change_limits(self, changes: dict[str, float]) -> None:
-        """Set the risk limits to the book's own, overridden by `changes`, which maps names of limits to values.
+        """Set the risk limits to those of the book's settings, overridden by `changes`: values by limit's name.
 
         Raises ValidationError, and changes nothing, if an override is not allowed.
         """
@@ -226,10 +230,11 @@ class Desk:
         self.changed_limits = changes
 
     def _use_limits(self, changes: dict[str, float]) -> None:
+        """Put the book's limits with an operator's `changes` into force, and drop what was cached from the old ones."""
         self.limits = limits_with(self.book.risk, changes) if changes else self.book.risk
         numbers = {name: getattr(self.limits, name) for name in NUMERIC_LIMITS}
         self.exact = {name: exact(value) for name, value in numbers.items() if value is not None}
-        """Those of the limits that are numbers and are set, as decimals."""
+        """The numeric limits that are set, by name, as decimals for exact comparisons with money."""
         self._derived.clear()
 
     def order_pct(self) -> float:
@@ -237,7 +242,7 @@ class Desk:
 
         By default it is an equal share per instrument, which an operator may lower but not raise.
         """
-        # `book.risk` has the book's own limits, and `limits` has them with the operators' changes.
+        # `book.risk` has the limits of the settings, and `limits` has them with the operators' changes.
         if self.book.risk.order_pct and self.limits.order_pct:
             return self.limits.order_pct
 
@@ -251,8 +256,8 @@ class Desk:
         """Return `build(self)`, cached until the risk limits change. It is for values computed from the settings."""
         if build not in self._derived:
             self._derived[build] = build(self)
-        found: T = self._derived[build]
-        return found
+        value: T = self._derived[build]
+        return value
 
     # Events
 
@@ -281,10 +286,15 @@ class Desk:
     def publish[E: Event](self, draft: E, id: str = "") -> E:
         """Copy `draft` with an id and the current time and cause, append it to the output `events`, and return it."""
         self.emitted += 1
-        id = id or derived_id(self.cause, self._author, self.emitted)
-        now = self.now
-        name = self.book.name
-        event = replace(draft, id=id, occurred_at=now, observed_at=now, book=name, seq=self.seq, cause=self.cause)
+        event = replace(
+            draft,
+            id=id or derived_id(self.cause, self._author, self.emitted),
+            occurred_at=self.now,
+            observed_at=self.now,
+            book=self.book.name,
+            seq=self.seq,
+            cause=self.cause,
+        )
         self.events.append(event)
         return event
 
@@ -322,9 +332,10 @@ class Desk:
 
         That is the first such time after now, or after `after`, in ns.
         """
-        calendar = self._day_calendar
         after = after or self.now
-        return calendar.next_close(after) if calendar else (after // NS_PER_DAY + 1) * NS_PER_DAY
+        if self._shared_calendar:
+            return self._shared_calendar.next_close(after)
+        return (after // NS_PER_DAY + 1) * NS_PER_DAY
 
     def restriction_on(self, instrument: InstrumentState, *responses: str) -> str:
         """Return the name of a restriction on an instrument that has one of these responses, or an empty string.
@@ -336,7 +347,7 @@ class Desk:
             for name, restriction in (self.breakers.restrictions | instrument.restrictions).items():
                 if restriction.response in responses:
                     return name
-        return _restriction_elsewhere(instrument, responses) if instrument.is_routed else ""
+        return _breaker_at_other_venue(instrument, responses) if instrument.is_routed else ""
 
     # Snapshots
 
@@ -350,12 +361,16 @@ class Desk:
 
         This does not adapt the state to changed settings; `settings.continued` does that.
         """
-        # The key "" has the desk's own state. That of an instrument which has left the book is dropped.
-        for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
-            if owner := self.instruments.get(key) if key else self:
-                for stored_name, raw in saved.items():
-                    attribute = _ATTRIBUTE_OF.get(stored_name, stored_name)
-                    setattr(owner, attribute, unpack(raw, _state_types()[attribute]))
+        for key, saved_attributes in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
+            # The key "" has the state of the whole book, and the other keys are instruments.
+            owner = self.instruments.get(key) if key else self
+            if owner is None:
+                continue  # new settings have removed the instrument
+            for stored_name, encoded_value in saved_attributes.items():
+                attribute = _ATTRIBUTE_OF.get(stored_name, stored_name)
+                setattr(owner, attribute, unpack(encoded_value, _state_types()[attribute]))
+
+        # What is not saved follows from what is.
         self.is_live = self.began_at > 0
         self.has_late_bars = self.live_bar.ended_at > 0
         self.cached_equity = ZERO
@@ -370,14 +385,14 @@ def _saved_attributes(owner: Desk | InstrumentState) -> dict[str, object]:
     return {STORED_AS.get(name, name): getattr(owner, name) for name in type(owner).__annotations__}
 
 
-def _restriction_elsewhere(instrument: InstrumentState, responses: tuple[str, ...]) -> str:
+def _breaker_at_other_venue(instrument: InstrumentState, responses: tuple[str, ...]) -> str:
     """Return the name of a breaker at another venue of a routed symbol that has one of these responses, or "".
 
     A breaker that closes or asks covers a symbol at all its venues, so that routing is no way around it.
     """
-    others = (each for each in instrument.listings if each is not instrument)
-    for other in others:
-        for name, restriction in other.restrictions.items():
+    other_listings = (listing for listing in instrument.listings if listing is not instrument)
+    for listing in other_listings:
+        for name, restriction in listing.restrictions.items():
             covers_symbol = restriction.source == "breaker" and restriction.response != "stop"
             if covers_symbol and restriction.response in responses:
                 return name
@@ -386,4 +401,5 @@ def _restriction_elsewhere(instrument: InstrumentState, responses: tuple[str, ..
 
 @cache
 def _state_types() -> dict[str, Any]:
+    """Return the type of each saved attribute of `Desk` and `InstrumentState`, by name."""
     return get_type_hints(Desk) | get_type_hints(InstrumentState)

@@ -28,7 +28,7 @@ class InstrumentState:
         spec: Its definition, with its tick size, lot size and multiplier.
         signal: The newest target and vote. All listings of a routed symbol share them.
         listings: The instruments among which its symbol's orders are routed; only itself if they are not.
-        lead: The first of the listings, whose bars and votes count.
+        primary: The first of the listings, whose bars and votes count.
     """
 
     # Written by `ingestion`
@@ -77,6 +77,11 @@ class InstrumentState:
     def __init__(
         self, index: int, spec: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
     ) -> None:
+        """Build the state of an instrument that has no price, position or order yet.
+
+        `calendar` has its market's sessions, or is None if that never closes. `hours` are those in which the book may
+        enter, if it limits them. `clock` says where its bars begin and end.
+        """
         self.index = index
         self.name = spec.id
         self.spec = spec
@@ -84,7 +89,7 @@ class InstrumentState:
         self.entry_hours = hours
         self.clock = clock
 
-        # `Desk` sets these, since they depend on the rest of the book.
+        # These depend on the rest of the book, so they are set once all its instruments exist.
         self.signal = LatestSignals()
         self.primary = self
         self.listings = [self]
@@ -122,16 +127,17 @@ class InstrumentState:
     @property
     def is_shortable(self) -> bool:
         """Whether any listing can be sold short."""
-        return self.spec.shortable or any(each.spec.shortable for each in self.listings)
+        return self.spec.shortable or any(listing.spec.shortable for listing in self.listings)
 
     @property
     def is_gone(self) -> bool:
-        """Whether it can no longer be held: it has left the universe, was delisted, or expires without a roll."""
-        named = self.restrictions
-        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.spec.roll_to)
+        """Whether it can have no position any more: it has left the universe, was delisted, or expires unrolled."""
+        if NO_MEMBER in self.restrictions or DELISTED in self.restrictions:
+            return True
+        return EXPIRING in self.restrictions and not self.spec.roll_to
 
     def position_on(self, side: int) -> Decimal:
-        """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
+        """Return the unsigned quantity of the long (`side` 1) or short (-1) position; 0 if there is none."""
         quantity = self.position.quantity * side
         return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
 
@@ -179,15 +185,20 @@ class InstrumentState:
 
 def instruments_of(book: Book) -> list[InstrumentState]:
     """Return the state of each instrument of a new book, in the book's order."""
-    parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
-    listed = [InstrumentState(index, *each) for index, each in enumerate(parts)]
-    for instrument, listings in zip(listed, book.listings, strict=True):
-        instrument.listings = [listed[index] for index in listings]
-        instrument.primary = instrument.listings[0]
-        instrument.is_routed = len(listings) > 1
+    settings = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
+    instruments = [
+        InstrumentState(index, spec, calendar, hours, clock)
+        for index, (spec, calendar, hours, clock) in enumerate(settings)
+    ]
 
-        spec = instrument.spec
+    for instrument, listing_indexes in zip(instruments, book.listings, strict=True):
+        # A symbol that is routed among venues has one listing at each, and the first one's bars and votes count.
+        instrument.listings = [instruments[index] for index in listing_indexes]
+        instrument.primary = instrument.listings[0]
+        instrument.is_routed = len(listing_indexes) > 1
+
         # These settings keep an instrument flat: always, outside its membership of the universe, or near its expiry.
+        spec = instrument.spec
         is_ever_barred = spec.kept_flat or spec.member or spec.expiry
         instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
-    return listed
+    return instruments

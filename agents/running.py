@@ -74,7 +74,7 @@ class RunningBook:
         Raises StoppedError if that fails. The book's state is then unusable.
         """
         if isinstance(record, BookChangeRequested | BookRetirementRequested):
-            return self._follow_request(record)
+            return self._apply_request(record)
         desk = self.desk
         if desk is None:
             if record.seq > 1:
@@ -82,15 +82,16 @@ class RunningBook:
             raise StoppedError(AUTHOR, record.id, record.seq, "the journal does not begin with the book's settings")
 
         # Prices of a removed instrument may still be on their way. A retired book still books its late fills.
-        has_left = type(record) in MARKET_EVENTS and record.key not in desk.instruments
-        if has_left or (self.is_retired and not isinstance(record, Booking)):
+        is_removed_instrument = type(record) in MARKET_EVENTS and record.key not in desk.instruments
+        if is_removed_instrument or (self.is_retired and not isinstance(record, Booking)):
             desk.clear_output()
             return []
         return step(desk, record)
 
-    def _follow_request(self, request: BookChangeRequested | BookRetirementRequested) -> list[Event]:
+    def _apply_request(self, request: BookChangeRequested | BookRetirementRequested) -> list[Event]:
         """Change the settings or retire the book, if the request is authorized. The first settings always are."""
-        if desk := self.desk:
+        desk = self.desk
+        if desk:
             desk.clear_output()
             begin(desk, request)
             if not is_allowed(desk, request):
@@ -107,30 +108,38 @@ class RunningBook:
             book = book_of(request.settings)
         except BookError as error:  # the sequencer accepts what its own version can read
             raise StoppedError(AUTHOR, request.id, request.seq, f"{error}; start the version that made them") from None
-        before = self.desk
+
+        old_desk = self.desk
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
-        if before is not None and not reason:
-            reason = change_refusal(before.book, book, outstanding_in(before), withdrawable_from(before))
+        if old_desk is not None and not reason:
+            reason = change_refusal(old_desk.book, book, outstanding_in(old_desk), withdrawable_from(old_desk))
         if reason:
             return (self._refused(request, reason),)
+
         changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
         # The first settings start the book. Later ones continue it, unless they are based on settings since replaced.
-        if before is None:
+        if old_desk is None:
             desk = started(book, request.observed_at)
             begin(desk, request)
             desk.authority.remember(request)
             orders.note_executor(desk, request)
             agenda.mark_all_dirty(desk)
-        elif request.file and settings_of(book) == settings_of(before.book):
+        elif request.file and settings_of(book) == settings_of(old_desk.book):
             return (changed,)  # only the file is new, so working orders stay
-        elif request.replaces_sha256 not in ("", *map(settings_sha256, (self._settings, settings_of(before.book)))):
-            before.refuse(OVERTAKEN)
-            return *before.events, self._refused(request, OVERTAKEN)
+        elif not self._is_based_on_current_settings(request, old_desk.book):
+            old_desk.refuse(OVERTAKEN)
+            return *old_desk.events, self._refused(request, OVERTAKEN)
         else:
-            desk = continued(before, book)
+            desk = continued(old_desk, book)
         self.desk = desk
         self._settings = request.settings
         return changed, *desk.events
+
+    def _is_based_on_current_settings(self, request: BookChangeRequested, book: Book) -> bool:
+        """Return whether a request replaces the settings that are in force, or does not say which it replaces."""
+        # The sender may have hashed the settings as they were journaled, or as this release encodes them.
+        current_digests = settings_sha256(self._settings), settings_sha256(settings_of(book))
+        return not request.replaces_sha256 or request.replaces_sha256 in current_digests
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
         """End the book for good, or refuse that while it has positions or orders."""
@@ -145,6 +154,7 @@ class RunningBook:
         return self._answer(BookChangeRefused, request, reason=reason[:MAX_NOTE_CHARS])
 
     def _answer(self, kind: type[Event], request: Event, **fields: Any) -> Event:  # noqa: ANN401
+        """Build the event of the class `kind` that answers a request, at the request's time and `seq`."""
         fields |= {"seq": request.seq, "cause": request.id}
         author = f"{self.name}/{AUTHOR}"
         return derived_event(kind, request.id, author, 0, book=self.name, at=request.observed_at, **fields)
@@ -168,31 +178,45 @@ class RunningBook:
 
 def positions_in(desk: Desk) -> dict[str, Decimal]:
     """Return the signed quantity of each open position, by instrument."""
-    return {each.name: plain(each.position.quantity) for each in desk.instrument_list if each.position.quantity}
+    return {
+        instrument.name: plain(instrument.position.quantity)
+        for instrument in desk.instrument_list
+        if instrument.position.quantity
+    }
 
 
 def unbooked_in(desk: Desk) -> dict[str, Decimal | None]:
-    """Return by how much the venue's positions may exceed the book's, as `JournalProcessed.unbooked` states it."""
-    quantities: dict[str, list[Decimal | None]] = {}
+    """Return, by instrument, the signed total of the reported fills that the book has not booked.
+
+    The venue's position may exceed the book's by that much. It is None where the quantity of such a fill is unknown.
+    """
+    quantities_by_instrument: dict[str, list[Decimal | None]] = {}
     for doubt in desk.breakers.doubts.values():
-        quantities.setdefault(doubt.key, []).append(doubt.quantity)
-    return {key: None if None in fills else plain(total(filter(None, fills))) for key, fills in quantities.items()}
+        quantities_by_instrument.setdefault(doubt.key, []).append(doubt.quantity)
+
+    return {
+        name: None if None in quantities else plain(total(filter(None, quantities)))
+        for name, quantities in quantities_by_instrument.items()
+    }
 
 
 def locked_in(desk: Desk) -> Iterator[str]:
-    """Yield the instruments in which re-entry is blocked until a new signal, except those that must stay
-    flat anyway.
-    """
-    leads = (each for each in desk.instrument_list if each.primary is each)
-    return (each.name for each in leads if is_locked(desk, each) and not desk.restriction_on(each, "close"))
+    """Yield the symbols that may not be entered again until a new signal, by the name of their primary listing."""
+    for instrument in desk.instrument_list:
+        if instrument.primary is not instrument or not is_locked(desk, instrument):
+            continue
+        # One that a restriction keeps flat could not be entered anyway.
+        if not desk.restriction_on(instrument, "close"):
+            yield instrument.name
 
 
 def outstanding_in(desk: Desk) -> dict[str, Outstanding]:
-    """Return a desk's positions and numbers of working orders, by instrument."""
-    return {
-        each.name: Outstanding(each.position.quantity, len(each.orders.working) + len(each.orders.protective))
-        for each in desk.instrument_list
-    }
+    """Return each instrument's position and number of working orders, its stops and take-profits included."""
+    outstanding = {}
+    for instrument in desk.instrument_list:
+        order_count = len(instrument.orders.working) + len(instrument.orders.protective)
+        outstanding[instrument.name] = Outstanding(instrument.position.quantity, order_count)
+    return outstanding
 
 
 def withdrawable_from(desk: Desk) -> Decimal:

@@ -37,55 +37,58 @@ def started(book: Book, began_at: int = 0) -> Desk:
     return desk
 
 
-def continued(before: Desk, book: Book) -> Desk:
-    """Carry the trading state `before` over to new settings. The result's `events` are those that the change causes."""
-    old = before.book
-    desk = started(book, before.began_at)
-    desk.restore(before.snapshot())
+def continued(old_desk: Desk, book: Book) -> Desk:
+    """Return a desk with the settings `book` and the state of `old_desk`. Its `events` are those of the change."""
+    old_book = old_desk.book
+    desk = started(book, old_desk.began_at)
+    desk.restore(old_desk.snapshot())
     with localcontext(CONTEXT):
-        for name in sorted(before.instruments.keys() - desk.instruments.keys()):
+        removed_instruments = old_desk.instruments.keys() - desk.instruments.keys()
+        for name in sorted(removed_instruments):
             agenda.forget(desk, name)
             auctions.forget(desk, name)
-            board.suspend(desk, before.instruments[name])
+            board.suspend(desk, old_desk.instruments[name])
 
         # The cash and the limits come first, because goals are sized by them.
-        accounts.on_settings(desk, old)
-        desk.change_limits(surviving(old.risk, book.risk, desk.changed_limits))
+        accounts.on_settings(desk, old_book)
+        desk.change_limits(surviving(old_book.risk, book.risk, desk.changed_limits))
         risk.on_settings(desk)
-        breakers.on_settings(desk, old)
+        breakers.on_settings(desk, old_book)
 
         for instrument in desk.instrument_list:
-            if instrument.name in before.instruments:
-                _adapt_instrument(desk, instrument, old)
+            if instrument.name in old_desk.instruments:
+                _adapt_instrument(desk, instrument, old_book)
             else:
                 board.reopen(desk, instrument)
         conversions.find_trading_listings(desk)
         reviews.scale_again(desk)
 
         # A strategy that was replaced opens nothing more. Its positions stay until the new one answers.
-        if strategy_of(old) != strategy_of(book):
+        if strategy_of(old_book) != strategy_of(book):
             sources.dismiss_strategy(desk)
             strategy.forget_strategy(desk)
 
-        consensus.on_settings(desk, old)
-        deliver_all(desk, rollout.on_settings(desk, old))
-        memory.on_settings(desk, old)
+        consensus.on_settings(desk, old_book)
+        deliver_all(desk, rollout.on_settings(desk, old_book))
+        memory.on_settings(desk, old_book)
     agenda.mark_all_dirty(desk)
     return desk
 
 
-def _adapt_instrument(desk: Desk, instrument: InstrumentState, old: Book) -> None:
-    """End an instrument's entries and pending approvals, so that nothing fills on the old terms, and adapt the rest."""
+def _adapt_instrument(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
+    """End an instrument's entries and pending approvals, so that nothing fills by the old settings, and adapt it."""
     orders.cancel_entries(desk, instrument, "new settings")
-    risk.on_instrument_settings(desk, instrument, old)
-    ingestion.on_instrument_settings(desk, instrument, old)
-    breakers.on_instrument_settings(desk, instrument, old)
-    goals.on_instrument_settings(desk, instrument, old)
+    risk.on_instrument_settings(desk, instrument, old_book)
+    ingestion.on_instrument_settings(desk, instrument, old_book)
+    breakers.on_instrument_settings(desk, instrument, old_book)
+    goals.on_instrument_settings(desk, instrument, old_book)
 
 
 def strategy_of(book: Book) -> object:
     """Return the settings that a book's targets depend on. If one changes, its strategy starts anew."""
     settings = book.strategy
     features = book.features
-    periods = (features.ema_fast, features.ema_slow) if settings.rule == "ema_cross" else None
-    return settings.rule, settings.settings, features.bar_s, periods, book.votes_on_weights and voting_setup(book)
+    # The built-in crossover takes its periods from the features, and a vote on weights is the strategy itself.
+    ema_periods = (features.ema_fast, features.ema_slow) if settings.rule == "ema_cross" else None
+    weight_voters = book.votes_on_weights and voting_setup(book)
+    return settings.rule, settings.settings, features.bar_s, ema_periods, weight_voters

@@ -6,7 +6,7 @@
 
 Inputs only change the state, and mark the instruments that they concern as dirty. A clock event ends their moment, and
 only then are orders placed and canceled. So the bars of one moment are decided together, and after an outage the book
-trades once, towards its newest goals. `desk.due` says when the host must journal the next clock event.
+trades once, towards its newest goals. `desk.due` says when the caller must journal the next clock event.
 
 This module calls each stage only through its `stage.py`. README.md lists the stages.
 """
@@ -45,12 +45,12 @@ from quorum.schemas.events.market import MARKET_EVENTS
 def step(desk: Desk, event: Event) -> list[Event]:
     """Apply a journal record, and return the events that follow from it. One that was delivered before is ignored.
 
-    Raises StoppedError if that fails. The state is then unusable, so the host must stop the book and not skip the
-    record.
+    Raises StoppedError if that fails. The state is then unusable, so the caller must stop the book and not skip
+    the record.
     """
     desk.clear_output()
-    hosts_context = getcontext()
-    setcontext(CONTEXT)  # no decimal setting of the host program may change a cent
+    callers_context = getcontext()
+    setcontext(CONTEXT)  # no decimal setting of the calling program may change a cent
     try:
         if type(event) in MARKET_EVENTS:
             desk.seq = event.seq - 1  # `on_market_data` adds 1, since a backtest's rows have no `seq`
@@ -62,7 +62,7 @@ def step(desk: Desk, event: Event) -> list[Event]:
     except Exception as error:
         raise stopped(event, error) from error
     finally:
-        setcontext(hosts_context)
+        setcontext(callers_context)
     return desk.events
 
 
@@ -87,36 +87,41 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
         advance_clock(desk, observed_at)
 
     # A tick that is older than the last price still counts, unless it belongs to an earlier bar.
-    is_overtaken = kind != BAR and occurred_at < instrument.market.priced_at
-    if is_overtaken and ingestion.is_late_tick(desk, instrument, occurred_at):
+    is_out_of_order = kind != BAR and occurred_at < instrument.market.priced_at
+    if is_out_of_order and ingestion.is_late_tick(desk, instrument, occurred_at):
         return ()
 
     price_before = instrument.market.price
     close_before = instrument.market.close
-    had_late_bar = desk.has_late_bars
-    closed = ingestion.on_market_data(desk, instrument, row)
-    review_price(desk, instrument, row, closed, price_before, close_before)
+    had_late_bars = desk.has_late_bars
+    closed_bars = ingestion.on_market_data(desk, instrument, row)
+    review_price(desk, instrument, row, closed_bars, price_before, close_before)
 
-    # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
-    if desk.has_late_bars and not had_late_bar:
+    # Live bars arrive after their end. Once one has, equity marks and the end of the day wait for the bars of their
+    # moment, so they need timers.
+    if desk.has_late_bars and not had_late_bars:
         accounts.request_mark(desk)
         agenda.set_timer(desk, desk.breakers.day_end or NEVER)
-    return closed
+    return closed_bars
 
 
 def review_price(
     desk: Desk,
     instrument: InstrumentState,
     row: Row,
-    closed: Sequence[Candle],
+    closed_bars: Sequence[Candle],
     price_before: float,
     close_before: float,
 ) -> None:
-    """Show an instrument's new price to the stages after ingestion, and ask for a decision if it needs one."""
+    """Show an instrument's new price to the stages after ingestion, and ask for a decision if it needs one.
+
+    `row` is the bar or tick that ingestion has just applied. `price_before` and `close_before` are the instrument's
+    last price and last bar's close before that.
+    """
     if desk.watches_losses or desk.watches_prices or desk.awaits_answers:
-        breakers.on_market_data(desk, instrument, row, closed, price_before, close_before)
+        breakers.on_market_data(desk, instrument, row, closed_bars, price_before, close_before)
     if desk.has_voters:
-        consensus.on_market_data(desk, instrument, row, closed)
+        consensus.on_market_data(desk, instrument, row, closed_bars)
 
     # The last decision has said which prices and which bar it wants to see.
     market = instrument.market
@@ -127,14 +132,17 @@ def review_price(
         goals.on_market_data(desk, instrument, instrument.trade)
 
     # The last of the late bars ends the wait for them.
-    if desk.bars_due_at and closed and not ingestion.are_bars_due(desk, desk.instruments):
+    if desk.bars_due_at and closed_bars and not ingestion.are_bars_due(desk, desk.instruments):
         agenda.decide_by(desk, desk.now)
 
 
 def on_event(desk: Desk, event: Event) -> None:
     """Apply an input other than market data and the clock, such as a target, a verdict, a fill or a command."""
     begin(desk, event)
-    if desk.recent_inputs.add(event):
+
+    # Kafka may deliver an input twice. A repeated fill is still checked against the first, since it may differ.
+    is_new = desk.recent_inputs.add(event)
+    if is_new:
         deliver(desk, event)
     elif isinstance(event, Booking):
         breakers.on_repeat(desk, event)
@@ -193,7 +201,7 @@ def decide(desk: Desk) -> None:
 
     # 5. The new entries share the headroom under the limits.
     if any(intents.values()):
-        place_entries(desk, {instrument: own for instrument, own in intents.items() if own})
+        place_entries(desk, {instrument: entries for instrument, entries in intents.items() if entries})
     if desk.risk_state.current_check:
         risk.drop_unused_check(desk)
 
@@ -211,8 +219,10 @@ def decide_on_dirty(desk: Desk) -> dict[InstrumentState, list[OrderIntent]]:
     """Decide on each dirty or postponed instrument in the order of their names. Return the entries that each lacks."""
     if desk.postponed:
         agenda.retry_postponed(desk)
+
+    # A roll, a halt or the choice of another venue makes other instruments dirty, which takes another pass.
     intents = {}
-    while desk.dirty:  # more than once only after a roll, a halt, or the choice of another venue
+    while desk.dirty:
         for name in sorted(desk.dirty):
             instrument = desk.instruments[name]
             intents[instrument] = decide_on(desk, instrument)
@@ -275,7 +285,7 @@ def move_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     is_allowed = goals.is_tighter(trade, stop) or risk.allows_wider_stop(desk, instrument, trade, stop)
     if is_allowed:
         goals.move_stop(instrument, trade, stop)
-    elif is_allowed is not None:  # None means that the user's own risk checks have yet to answer
+    elif is_allowed is not None:  # None means that the user's risk checks have yet to answer
         goals.keep_stop(trade)
 
 
@@ -290,18 +300,18 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
     equity = max(valuation.equity(desk), ZERO)
     risk.log_increases(desk, intents)
 
-    passed: list[OrderIntent] = []
-    for instrument, wanted in intents.items():
+    checked_intents: list[OrderIntent] = []
+    for instrument, entries in intents.items():
         # Only entries that pass the screening are sized. Sizing changes the goal, so its orders are derived again.
-        screening = risk.screen(desk, instrument, wanted[0])
-        sized = wanted
+        screening = risk.screen(desk, instrument, entries[0])
+        sized_entries = entries
         if screening.rejection is None and goals.needs_sizing(desk, instrument):
             screening.rejection = goals.size_entries(desk, instrument, equity)
-            sized = orders.reconcile_entries(desk, instrument)
-        passed += risk.check(desk, instrument, sized, screening)
+            sized_entries = orders.reconcile_entries(desk, instrument)
+        checked_intents += risk.check(desk, instrument, sized_entries, screening)
 
     # Each order is placed before the next entry is approved, because it uses up headroom.
-    for intent, approval in risk.approve(desk, passed, equity):
+    for intent, approval in risk.approve(desk, checked_intents, equity):
         orders.place_entry(desk, intent, approval)
 
 
@@ -330,7 +340,7 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     if is_ended or instrument.goal.request or desk.restriction_on(instrument, "close"):
         return True
 
-    # A rule's exit needs only its own instrument's bar. Entries need all bars, because they are sized by the whole
+    # A rule's exit needs only the bar of its instrument. Entries need all bars, because they are sized by the whole
     # book's equity.
     if desk.book.has_portfolio or desk.has_voters or desk.now < desk.breakers.catching_up_until:
         return False
@@ -366,9 +376,9 @@ def keep_clock_running(desk: Desk) -> None:
 
 def next_deadline(desk: Desk) -> int:
     """Return the time of the book's earliest timer, at which it must decide again even if no input arrives."""
-    first_timer = desk.timers[0][0] if desk.timers else NEVER
+    first_timer_at, _ = desk.timers[0] if desk.timers else (NEVER, "")
     # While bars are missing, the timers wait for the next look for them.
-    due = desk.bars_due_at or min(first_timer, desk.memory.lessons.due)
+    deadline = desk.bars_due_at or min(first_timer_at, desk.memory.lessons.due)
     if desk.has_voters:
-        due = min(due, desk.voting.due, desk.rollout.due)
-    return max(min(due, desk.awaited.overdue_at), desk.now)
+        deadline = min(deadline, desk.voting.due, desk.rollout.due)
+    return max(min(deadline, desk.awaited.overdue_at), desk.now)

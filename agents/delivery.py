@@ -176,7 +176,7 @@ def apply_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     is_new = instrument.market.actions.get(event.action) != last_taken_at
     if is_new and event.action == "split":
         breakers.on_split(desk, instrument, event)
-    # Prices from after the action have come first, so votes may have been taken on a move that never happened.
+    # Prices from after the action have come first, so the voters' calls may have been scored on a false move.
     if is_new and instrument.market.priced_at > event.occurred_at:
         consensus.on_late_action(desk, instrument, event)
     if action is None:

@@ -359,7 +359,7 @@ class Desk:
     def restore(self, data: bytes) -> None:
         """Load the trading state from the output of `snapshot`.
 
-        This does not adapt the state to changed settings; `settings.continued` does that.
+        This does not adapt the state to changed settings; `settings.with_new_settings` does that.
         """
         for key, saved_attributes in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
             # The key "" has the state of the whole book, and the other keys are instruments.

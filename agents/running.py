@@ -24,9 +24,9 @@ from quorum.agents.policy.setting_changes import (
     settings_sha256,
 )
 from quorum.agents.risk.limits import withdrawable
-from quorum.agents.settings import continued, started
+from quorum.agents.settings import new_desk, with_new_settings
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import begin, step
+from quorum.agents.step import advance_to, step
 from quorum.ledger.money import CONTEXT, plain, total
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -58,7 +58,7 @@ class RunningBook:
     def __init__(self, name: str, book: Book | None = None) -> None:
         """Wait for the first settings in the journal, unless `book` provides them."""
         self.name = name
-        self.desk = None if book is None else started(book)
+        self.desk = None if book is None else new_desk(book)
         self._settings = "" if book is None else settings_of(book)
         """As they were journaled. A later release may encode the same book with more settings."""
         self.is_retired = False
@@ -93,7 +93,7 @@ class RunningBook:
         desk = self.desk
         if desk:
             desk.clear_output()
-            begin(desk, request)
+            advance_to(desk, request)
             if not is_allowed(desk, request):
                 # `is_allowed` has emitted an alert with its reason.
                 refusal = cast("AlertRaised", desk.events[0])
@@ -112,15 +112,17 @@ class RunningBook:
         old_desk = self.desk
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
         if old_desk is not None and not reason:
-            reason = change_refusal(old_desk.book, book, outstanding_in(old_desk), withdrawable_from(old_desk))
+            reason = change_refusal(
+                old_desk.book, book, outstanding_by_instrument(old_desk), withdrawable_cash(old_desk)
+            )
         if reason:
             return (self._refused(request, reason),)
 
         changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
         # The first settings start the book. Later ones continue it, unless they are based on settings since replaced.
         if old_desk is None:
-            desk = started(book, request.observed_at)
-            begin(desk, request)
+            desk = new_desk(book, request.observed_at)
+            advance_to(desk, request)
             desk.authority.remember(request)
             orders.note_executor(desk, request)
             agenda.mark_all_dirty(desk)
@@ -130,7 +132,7 @@ class RunningBook:
             old_desk.refuse(OVERTAKEN)
             return *old_desk.events, self._refused(request, OVERTAKEN)
         else:
-            desk = continued(old_desk, book)
+            desk = with_new_settings(old_desk, book)
         self.desk = desk
         self._settings = request.settings
         return changed, *desk.events
@@ -143,7 +145,7 @@ class RunningBook:
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
         """End the book for good, or refuse that while it has positions or orders."""
-        outstanding = outstanding_in(self.desk) if self.desk else {}
+        outstanding = outstanding_by_instrument(self.desk) if self.desk else {}
         reason = RETIRED if self.is_retired else retirement_refusal(self.name, outstanding)
         if reason:
             return (self._refused(request, reason),)
@@ -172,11 +174,11 @@ class RunningBook:
         self._settings = saved.settings
         self.is_retired = saved.is_retired
         if saved.settings:
-            self.desk = started(book_of(saved.settings), saved.began_at)
+            self.desk = new_desk(book_of(saved.settings), saved.began_at)
             self.desk.restore(saved.desk)
 
 
-def positions_in(desk: Desk) -> dict[str, Decimal]:
+def open_positions(desk: Desk) -> dict[str, Decimal]:
     """Return the signed quantity of each open position, by instrument."""
     return {
         instrument.name: plain(instrument.position.quantity)
@@ -185,7 +187,7 @@ def positions_in(desk: Desk) -> dict[str, Decimal]:
     }
 
 
-def unbooked_in(desk: Desk) -> dict[str, Decimal | None]:
+def unbooked_quantities(desk: Desk) -> dict[str, Decimal | None]:
     """Return, by instrument, the signed total of the reported fills that the book has not booked.
 
     The venue's position may exceed the book's by that much. It is None where the quantity of such a fill is unknown.
@@ -200,7 +202,7 @@ def unbooked_in(desk: Desk) -> dict[str, Decimal | None]:
     }
 
 
-def locked_in(desk: Desk) -> Iterator[str]:
+def locked_symbols(desk: Desk) -> Iterator[str]:
     """Yield the symbols that may not be entered again until a new signal, by the name of their primary listing."""
     for instrument in desk.instrument_list:
         if instrument.primary is not instrument or not is_locked(desk, instrument):
@@ -210,7 +212,7 @@ def locked_in(desk: Desk) -> Iterator[str]:
             yield instrument.name
 
 
-def outstanding_in(desk: Desk) -> dict[str, Outstanding]:
+def outstanding_by_instrument(desk: Desk) -> dict[str, Outstanding]:
     """Return each instrument's position and number of working orders, its stops and take-profits included."""
     outstanding = {}
     for instrument in desk.instrument_list:
@@ -219,7 +221,7 @@ def outstanding_in(desk: Desk) -> dict[str, Outstanding]:
     return outstanding
 
 
-def withdrawable_from(desk: Desk) -> Decimal:
+def withdrawable_cash(desk: Desk) -> Decimal:
     """Return the cash that new settings may take out of the book."""
     with localcontext(CONTEXT):
         return withdrawable(desk)

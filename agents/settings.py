@@ -27,7 +27,7 @@ from quorum.ledger.money import CONTEXT
 from quorum.schemas.book.book import Book
 
 
-def started(book: Book, began_at: int = 0) -> Desk:
+def new_desk(book: Book, began_at: int = 0) -> Desk:
     """Create the trading state of a new book. Raises QuorumError now for settings that would otherwise fail later."""
     desk = Desk(book, began_at)
     # Both calls are made for their errors: a prompt that the book cannot fill, or a damaged table of word vectors.
@@ -37,10 +37,10 @@ def started(book: Book, began_at: int = 0) -> Desk:
     return desk
 
 
-def continued(old_desk: Desk, book: Book) -> Desk:
+def with_new_settings(old_desk: Desk, book: Book) -> Desk:
     """Return a desk with the settings `book` and the state of `old_desk`. Its `events` are those of the change."""
     old_book = old_desk.book
-    desk = started(book, old_desk.began_at)
+    desk = new_desk(book, old_desk.began_at)
     desk.restore(old_desk.snapshot())
     with localcontext(CONTEXT):
         removed_instruments = old_desk.instruments.keys() - desk.instruments.keys()
@@ -64,7 +64,7 @@ def continued(old_desk: Desk, book: Book) -> Desk:
         reviews.scale_again(desk)
 
         # A strategy that was replaced opens nothing more. Its positions stay until the new one answers.
-        if strategy_of(old_book) != strategy_of(book):
+        if strategy_settings(old_book) != strategy_settings(book):
             sources.dismiss_strategy(desk)
             strategy.forget_strategy(desk)
 
@@ -84,7 +84,7 @@ def _adapt_instrument(desk: Desk, instrument: InstrumentState, old_book: Book) -
     goals.on_instrument_settings(desk, instrument, old_book)
 
 
-def strategy_of(book: Book) -> object:
+def strategy_settings(book: Book) -> object:
     """Return the settings that a book's targets depend on. If one changes, its strategy starts anew."""
     settings = book.strategy
     features = book.features

@@ -25,7 +25,7 @@ from quorum.agents.ingestion.prices import record_bars, record_regular_bar, reco
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import review_price, stopped
+from quorum.agents.step import review_price, stop_error
 from quorum.market.bar_block import BarBlock
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.schemas.base import NS_PER_S
@@ -299,7 +299,7 @@ class RegularBars:
         try:
             review_price(desk, instrument, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before)
         except Exception as error:
-            raise stopped(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
+            raise stop_error(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
 
     def applied_since(self, lo: int) -> Bars:
         """Return the bars that have been applied from the frame's row `lo` on."""

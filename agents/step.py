@@ -60,13 +60,13 @@ def step(desk: Desk, event: Event) -> list[Event]:
         else:
             on_event(desk, event)
     except Exception as error:
-        raise stopped(event, error) from error
+        raise stop_error(event, error) from error
     finally:
         setcontext(callers_context)
     return desk.events
 
 
-def stopped(record: Event, error: Exception) -> StoppedError:
+def stop_error(record: Event, error: Exception) -> StoppedError:
     """Return the error that stops a book whose desk has failed on a journal record."""
     return StoppedError("desk", f"{type(record).__name__} {record.id}", record.seq, f"{type(error).__name__}: {error}")
 
@@ -138,7 +138,7 @@ def review_price(
 
 def on_event(desk: Desk, event: Event) -> None:
     """Apply an input other than market data and the clock, such as a target, a verdict, a fill or a command."""
-    begin(desk, event)
+    advance_to(desk, event)
 
     # Kafka may deliver an input twice. A repeated fill is still checked against the first, since it may differ.
     is_new = desk.recent_inputs.add(event)
@@ -156,7 +156,7 @@ def on_event(desk: Desk, event: Event) -> None:
 
 def on_clock(desk: Desk, event: ClockTicked) -> None:
     """Decide on everything that has happened since the last clock event, and say when the next one is needed."""
-    begin(desk, event)
+    advance_to(desk, event)
     decide(desk)
 
     if not desk.accounts.wants_mark:
@@ -231,7 +231,7 @@ def decide_on_dirty(desk: Desk) -> dict[InstrumentState, list[OrderIntent]]:
 
 def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
     """Bring one instrument's goal, exits and stops up to date, and return the entries that need risk's approval."""
-    is_up_to_date = is_current(desk, instrument)
+    is_up_to_date = is_goal_current(desk, instrument)
     update_goal(desk, instrument, is_up_to_date=is_up_to_date)
     agenda.mark_clean(desk, instrument)
 
@@ -318,7 +318,7 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
 # Waiting for what is missing
 
 
-def is_current(desk: Desk, instrument: InstrumentState) -> bool:
+def is_goal_current(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's goal is up to date: no backlog, late bar or answer of the strategy is pending."""
     if desk.now < desk.breakers.catching_up_until or desk.bars_due_at:
         return False
@@ -353,7 +353,7 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
 # The clock
 
 
-def begin(desk: Desk, record: Event) -> None:
+def advance_to(desk: Desk, record: Event) -> None:
     """Advance the book's clock and sequence number to the next input, for any input other than market data."""
     desk.seq = record.seq
     desk.cause = record.id

@@ -18,7 +18,7 @@ from typing import NamedTuple, cast
 from msgspec.structs import replace
 
 from quorum.agents import valuation
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.credentials import Credentials
@@ -105,7 +105,7 @@ class Week:
         self.engine = self.simulation.engine
         self.faults = self.simulation.dialect.faults
         (self.market,) = self.engine.markets.values()
-        self.desk = started(book_for(self.exchange, self.market, stop_atr))
+        self.desk = new_desk(book_for(self.exchange, self.market, stop_atr))
         self._host = CodeHost(self.desk)
         self.decided: list[Event] = []
         self.reported: list[Event] = []

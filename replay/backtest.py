@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state.snapshot import NEVER
 from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Published
@@ -101,7 +101,7 @@ class Backtest(Engine):
         By default no voter is asked, the venue is simulated as the book describes it, and events are only counted.
         `host` returns what states the targets; by default it runs the book's files.
         """
-        desk = started(book)
+        desk = new_desk(book)
         strategy = host(desk)
         self.warmed = data.past.warm(desk, strategy) if data.past else False
         """Whether the earlier data sufficed to warm the indicators."""

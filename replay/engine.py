@@ -21,7 +21,7 @@ from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, end_of_bulk, skip_bars, skip_ticks
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import on_market_data, step, stopped
+from quorum.agents.step import on_market_data, step, stop_error
 from quorum.archive.reader.event_reader import RANKS
 from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, Frame
@@ -362,7 +362,7 @@ class Engine:
                 for bar in on_market_data(desk, row):
                     self._closed.append((desk.instrument_list[index], bar))
             except Exception as error:
-                raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
+                raise stop_error(frame.event(i, desk.book.name, desk.seq), error) from error
         exchange.absorb(frame, unseen, hi)
 
     def _match(self, frame: Frame, row: int, now: int) -> None:

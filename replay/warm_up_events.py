@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.agents.consensus.chart import PromptCharts, readings_in
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state.snapshot import pack
 from quorum.market.frame import Floats, Frame
 from quorum.market.periods import period_of_bars
@@ -41,7 +41,7 @@ class WarmUpBuilder:
 
         At least `candles` bars are sent, with all their fields.
         """
-        desk = started(book)
+        desk = new_desk(book)
         self._book = book
         self._chart = desk.derived(PromptCharts)
         strategy = CodeHost(desk, load).strategy

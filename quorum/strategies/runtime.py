@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from socket import gethostname
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state.snapshot import pack
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -64,7 +64,7 @@ def check_code(book: Book) -> None:
     The user must have named or trusted these files. A book with a trained model is not loaded, because the model may
     not exist yet.
     """
-    desk = started(book)
+    desk = new_desk(book)
     if not model_of(book):
         CodeHost(desk)
 
@@ -86,7 +86,7 @@ def check_live_code(book: Book) -> None:
 
 
 def _check_warm_up(book: Book) -> None:
-    if strategy := CodeHost(started(book)).strategy:
+    if strategy := CodeHost(new_desk(book)).strategy:
         inputs = strategy.inputs
         bars = len(inputs.graph.timeframes) + max([each.most or 0 for each in inputs.histories], default=0)
         size = len(pack(strategy.saved().inputs)) + BAR_BYTES * bars * len(book.instruments)

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving
-from quorum.agents.running import outstanding_in, withdrawable_from
-from quorum.agents.settings import continued, strategy_of
+from quorum.agents.running import outstanding_by_instrument, withdrawable_cash
+from quorum.agents.settings import strategy_settings, with_new_settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.host import CodeHost
@@ -48,8 +48,8 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     desk = host.running.desk
     if desk is None:
         return
-    held = {name: what for name, what in outstanding_in(desk).items() if what != Outstanding()}
-    refusal = change_refusal(before, after, held, withdrawable_from(desk))
+    held = {name: what for name, what in outstanding_by_instrument(desk).items() if what != Outstanding()}
+    refusal = change_refusal(before, after, held, withdrawable_cash(desk))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     yield from _commanded_limits(desk, after)
@@ -90,12 +90,12 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
 
 def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
     before = desk.book
-    new = CodeHost(continued(desk, after), live(after.code))
+    new = CodeHost(with_new_settings(desk, after), live(after.code))
     try:
         old = CodeHost(desk, live(after.code)).strategy
     except BookError:
         old = None
-    is_replaced = strategy_of(before) != strategy_of(after)
+    is_replaced = strategy_settings(before) != strategy_settings(after)
     if after.has_portfolio:
         if is_replaced or (new.strategy and rebalances(before, after)):
             when = "vote" if after.votes_on_weights else "bar"

@@ -5,7 +5,7 @@ A live host answers every bar, and its answers take time. This one answers as a 
 
 from collections.abc import Iterable
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -20,7 +20,7 @@ class RehearsalStrategy:
 
     def __init__(self, book: Book) -> None:
         """Load the book's files. Raises BookError if one does not fit the book."""
-        self.desk = started(book)
+        self.desk = new_desk(book)
         self.host = CodeHost(self.desk)
         self.closed: Closed = []
         """The bars of the present moment, which the strategy has yet to see."""

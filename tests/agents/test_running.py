@@ -7,7 +7,7 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.agents.running import RunningBook, positions_in
+from quorum.agents.running import RunningBook, open_positions
 from quorum.agents.state import recent_ids
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -345,10 +345,10 @@ def test_reordering_instruments_keeps_their_positions() -> None:
     stage = Stage(*names, risk=WIDE | {"order_pct": 1.0})
     for n in range(0, 64, 7):
         stage.set_position("short" if n % 2 else "long", key=names[n])
-    held = positions_in(stage.desk)
+    held = open_positions(stage.desk)
     worth = stage.equity()
     assert [type(event) for event in stage.change(2, *reversed(names))] == [BookChanged]
-    assert positions_in(stage.desk) == held
+    assert open_positions(stage.desk) == held
     assert stage.equity() == worth
     assert not all_of(CancelRequested, stage.change(3, *names))
 

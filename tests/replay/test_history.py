@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import bars_needed
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import on_market_data, step
 from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
@@ -39,7 +39,7 @@ def missing_bars(desk: Desk) -> int:
 
 def seen(root: Path, start_ns: int) -> Desk:
     """Return a desk that has processed the archive from `start_ns` on."""
-    desk = started(BOOK, DAY)
+    desk = new_desk(BOOK, DAY)
     for frame in open_archive(root, BOOK, start_ns, NOW).frames():
         for row in frame.rows(0, len(frame)):
             on_market_data(desk, row)
@@ -47,7 +47,7 @@ def seen(root: Path, start_ns: int) -> Desk:
 
 
 def desk_with_history(root: Path) -> Desk:
-    desk = started(BOOK, DAY)
+    desk = new_desk(BOOK, DAY)
     for history in histories(root, BOOK, NOW, "ann"):
         assert step(desk, history) == []
     return desk
@@ -71,7 +71,7 @@ def test_reports_how_many_bars_are_still_needed(tmp_path: Path) -> None:
     archive(tmp_path, bars=[bar(BTC, minute) for minute in range(293, 299)])
     (history,) = histories(tmp_path, BOOK, NOW, "ann")
     assert (history.instrument, len(history.bars)) == (BTC, 6)
-    desk = started(replace(BOOK, instruments=BOOK.instruments[:1]), DAY)
+    desk = new_desk(replace(BOOK, instruments=BOOK.instruments[:1]), DAY)
     assert missing_bars(desk) == 10
     step(desk, history)
     assert missing_bars(desk) == 4

@@ -226,7 +226,7 @@ def test_audit_rejects_a_run_without_a_full_log(mode: LogMode, reason: str, tmp_
 def test_a_failed_agent_ends_a_run_without_a_full_log(
     mode: LogMode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(step, "begin", _failing_at(40, ZeroDivisionError(), step.begin))
+    monkeypatch.setattr(step, "advance_to", _failing_at(40, ZeroDivisionError(), step.advance_to))
     with pytest.raises(StoppedError):
         _run(tmp_path, log=mode)
     assert (tmp_path / "log" / "alerts.jsonl").exists() == (mode == "decisions")

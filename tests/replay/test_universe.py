@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorum.agents.policy.rejections import NO_MEMBER
-from quorum.agents.settings import continued, started
+from quorum.agents.settings import new_desk, with_new_settings
 from quorum.agents.step import step
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.books.files import build_book, load_book, trust_books
@@ -198,9 +198,9 @@ def test_an_overdue_step_has_the_trades_of_a_bar_that_no_later_trade_has_closed(
 
 
 def test_a_running_book_follows_new_dates() -> None:
-    desk = started(rule_book(DEAREST, [A, member(B, 5)]))
+    desk = new_desk(rule_book(DEAREST, [A, member(B, 5)]))
     for n, (instrument, is_member) in enumerate([(member(B, 4), False), (B, True), (member(B, 5), False)]):
-        desk = continued(desk, rule_book(DEAREST, [instrument, A]))
+        desk = with_new_settings(desk, rule_book(DEAREST, [instrument, A]))
         step(desk, clock_tick(n))
         assert [NO_MEMBER not in each.restrictions for each in desk.instrument_list] == [is_member, True]
 

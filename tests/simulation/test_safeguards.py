@@ -55,7 +55,7 @@ BUGS = {
     "working entries are forgotten": Bug("orders.reconciliation._served_by", serve_nothing, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.restriction_on", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("orders.stage.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
-    "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),
+    "a backlog is traded": Bug("step.is_goal_current", lambda *_: True, "entry on a backlog"),
     "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
     "other positions use no room": Bug("risk.headroom.Headroom.others", lambda *_: 0, "exposure limit", seed=70),

@@ -243,11 +243,11 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     Example: quorum books retire btc --reason "replaced by btc-2"
     """
     from quorum.agents.policy.setting_changes import retirement_refusal
-    from quorum.agents.running import outstanding_in
+    from quorum.agents.running import outstanding_by_instrument
     from quorum.streams.hosting.book_conflicts import release_accounts
 
     desk = running_desk(book)
-    if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
+    if desk is not None and (refusal := retirement_refusal(book, outstanding_by_instrument(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
     send(command_of("retire", book, operator, reason=reason), wait_s)
     release_accounts(log_of(book), book)

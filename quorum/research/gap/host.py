@@ -15,7 +15,7 @@ from quorum.agents.commands.stage import is_allowed
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import begin
+from quorum.agents.step import advance_to
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, OUTPUTS, TARGETS_RANK
 from quorum.research.gap.account import ReplayAccount
@@ -207,7 +207,7 @@ class GapHost(Backtest):
 
         # The signature covers the live id, so it is checked before the id is replaced.
         desk.events = []
-        begin(desk, command)
+        advance_to(desk, command)
         if is_allowed(desk, command):
             manual_trades.answer(desk, replace(command, confirmation=own))
         return desk.events

@@ -16,7 +16,7 @@ from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
 from quorum.agents.desk import Desk
 from quorum.agents.policy.resumes import has_lifted_all
 from quorum.agents.running import RunningBook
-from quorum.agents.settings import strategy_of
+from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -182,7 +182,7 @@ class StrategyRunner:
 
     def _follow_settings(self, desk: Desk, before: Desk | None) -> None:
         """Load the code of new settings. If the strategy has changed, drop its unsent targets and its failure."""
-        if before and strategy_of(before.book) != strategy_of(desk.book):
+        if before and strategy_settings(before.book) != strategy_settings(desk.book):
             self._state.statements = Statements()
             self._state.has_failed = False
             self._forget(TargetsStated, StrategyFailed)

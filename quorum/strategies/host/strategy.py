@@ -8,7 +8,7 @@ from msgspec import Struct
 from quorum.agents.desk import Desk
 from quorum.agents.goals.conversions import spread_of
 from quorum.agents.policy.rejections import NOT_CURRENT
-from quorum.agents.settings import strategy_of
+from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
@@ -398,7 +398,7 @@ class StrategyHost:
 
         if rebalances(before, book):
             saved.schedule = RebalanceSchedule()
-        if strategy_of(before) != strategy_of(book):
+        if strategy_settings(before) != strategy_settings(book):
             saved.schedule = RebalanceSchedule()
             old_defaults = old.inputs.arguments
             new_defaults = declared_state.declared(self.inputs.arguments)

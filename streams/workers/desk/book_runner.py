@@ -9,8 +9,8 @@ import msgspec
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators
-from quorum.agents.running import RunningBook, locked_in, positions_in, unbooked_in
-from quorum.agents.settings import strategy_of
+from quorum.agents.running import RunningBook, locked_symbols, open_positions, unbooked_quantities
+from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import plain, total
 from quorum.replay.code_version import Software, this_software
@@ -187,7 +187,7 @@ class BookRunner:
         if type(record) is TargetsStated:
             self._strategy_needs = record.bars_needed
         elif desk is not before and desk:
-            has_new_strategy = before is None or strategy_of(before.book) != strategy_of(desk.book)
+            has_new_strategy = before is None or strategy_settings(before.book) != strategy_settings(desk.book)
             if has_new_strategy:
                 self._strategy_needs = int(desk.awaits_answers)
         return events
@@ -304,9 +304,9 @@ class BookRunner:
         """
         needed = self.bars_needed
         desk = self.running.desk
-        held = positions_in(desk) if desk else {}
+        held = open_positions(desk) if desk else {}
         listed = desk.instrument_list if desk else []
-        unbooked = unbooked_in(desk) if desk else {}
+        unbooked = unbooked_quantities(desk) if desk else {}
         stalled = self.executor.stalled(desk) if desk else []
 
         return processed(
@@ -328,7 +328,7 @@ class BookRunner:
             halts=dict(self._halts) or None,
             unbooked=unbooked or None,
             manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
-            locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
+            locked=tuple(islice(locked_symbols(desk), MOST_NAMED)) if desk else (),
             valuation=value_of(desk) if desk else None,
         )
 

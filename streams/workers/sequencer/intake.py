@@ -12,7 +12,7 @@ from itertools import filterfalse
 import msgspec
 
 from quorum.agents.policy.setting_changes import settings_sha256, sharing_refusal
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
@@ -364,7 +364,7 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         if event.replaces_sha256 == settings_sha256(event.settings):  # it changes nothing, but `books` may have lost it
             before = before or book
         check_book(book, before)
-        started(book)
+        new_desk(book)
         # Having been backtested here is not enough: anyone who can write to the topic could then start an old draft.
         for code in filterfalse(may_run_live, book.hosted_code):
             if not built_in_name(code):

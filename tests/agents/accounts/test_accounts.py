@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.desk import Desk
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -202,7 +202,7 @@ def test_the_accounts_do_not_depend_on_the_decimal_context(
     fills: list[tuple[str, str, Any, Decimal, Decimal]],
 ) -> None:
     def run() -> list[Event]:
-        desk = started(account_scene().desk.book)
+        desk = new_desk(account_scene().desk.book)
         emitted = list[Event]()
         for number, (key, side, size, price, fee) in enumerate(fills):
             quantity = "1.5" if isinstance(size, str) else str(size)

@@ -1,6 +1,6 @@
 """A live book whose bars follow each other faster than its strategy answers."""
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested
@@ -11,7 +11,7 @@ from tests.support.agents.scene import all_of, journaled, tick_of
 
 
 def test_an_instrument_waits_only_for_the_answer_to_its_own_bar() -> None:
-    desk = started(target_book((BTC, ETH), strategy={"rule": "ema_cross"}), began_at=at(0))
+    desk = new_desk(target_book((BTC, ETH), strategy={"rule": "ema_cross"}), began_at=at(0))
 
     def send(event: Event) -> list[Event]:
         return step(desk, journaled(event, desk.book.name, desk.seq + 1))

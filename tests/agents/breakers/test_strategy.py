@@ -5,7 +5,7 @@ from cProfile import Profile
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
@@ -23,7 +23,7 @@ def live_scene() -> Scene:
     """Return a live book whose strategy answers only when the test does so for it."""
     scene = order_scene()
     book = make_book([BTC, ETH], models=0, strategy={"rule": "ema_cross"})
-    scene.desk = started(book, began_at=T0)
+    scene.desk = new_desk(book, began_at=T0)
     scene.witness.desk = scene.desk
     scene.send(clock(1))
     return scene
@@ -104,7 +104,7 @@ def test_a_risk_file_that_fails_calls_a_person() -> None:
 def lagging(lag_bars: int, bar_s: int = 1, behind_until: float = 0) -> list[Event]:
     """Return what a book emits for 90 bars, each of which its strategy answers "long" just after a later bar."""
     scene = order_scene()
-    scene.desk = started(make_book(models=0, strategy={"rule": "ema_cross"}, features={"bar_s": bar_s}), began_at=T0)
+    scene.desk = new_desk(make_book(models=0, strategy={"rule": "ema_cross"}, features={"bar_s": bar_s}), began_at=T0)
     scene.witness.desk = scene.desk
     events = scene.send(clock(1), backlog(1, behind_until))
     seen = []

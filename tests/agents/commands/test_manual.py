@@ -6,7 +6,7 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from quorum.agents.running import locked_in
+from quorum.agents.running import locked_symbols
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookResumed, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
@@ -358,9 +358,9 @@ def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:
     scene = short_by_hand()
     assert "`flat` first" in refusal(scene, unlock(4.1))
     fill_all(scene, scene.send(request(4.2, "flat")))
-    assert (targets(scene.market([110.0], 5)), [*locked_in(scene.desk)]) == ([], [BTC])
+    assert (targets(scene.market([110.0], 5)), [*locked_symbols(scene.desk)]) == ([], [BTC])
     assert kinds(scene.send(unlock(6))) == ["AlertRaised"]
-    assert ([*locked_in(scene.desk)], targets(scene.market([111.0], 7))) == ([], ["long"])
+    assert ([*locked_symbols(scene.desk)], targets(scene.market([111.0], 7))) == ([], ["long"])
 
 
 @pytest.mark.parametrize("wants", ["LONG", "last or [Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])
@@ -374,7 +374,7 @@ def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_c
     assert bool(all_of(OrderRequested, later)) == needs_confirmation, "only a person may change what the book does"
     if not needs_confirmation:
         assert targets(scene.send(unlock(5), request(5, "flat")) + scene.market([100.0], 5)) == []
-        assert [*locked_in(scene.desk)] == [BTC]
+        assert [*locked_symbols(scene.desk)] == [BTC]
         assert len(all_of(OrderRequested, scene.send(unlock(6)) + scene.market([100.0], 6))) == len(orders)
 
 

@@ -5,7 +5,7 @@ from datetime import UTC, date, datetime
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.settings import continued
+from quorum.agents.settings import with_new_settings
 from quorum.agents.state.snapshot import pack
 from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
@@ -132,10 +132,10 @@ def test_excursions_count_only_prices_after_the_start(action, market, rise, fall
 def test_calls_follow_their_instrument_but_not_across_a_time_without_voters(models, scored) -> None:
     scene, request = asked_scene()
     scene.record(verdict(request, "BUY", 11))
-    other = continued(scene.desk, make_book([ETH, BTC], models=models))
+    other = with_new_settings(scene.desk, make_book([ETH, BTC], models=models))
     for event in opening(12, 100.0), bar(16, 125.0):
         step(other, event)
-    assert len(all_of(OutcomeMeasured, step(continued(other, scene.desk.book), clock(17)))) == scored
+    assert len(all_of(OutcomeMeasured, step(with_new_settings(other, scene.desk.book), clock(17)))) == scored
 
 
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import on_market_data, step
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
@@ -88,13 +88,13 @@ def test_candles_and_indicators_are_those_of_the_bars() -> None:
 def test_bulk_equals_single_across_a_restart() -> None:
     random = Random(2)
     ticks = [trade(n / 3, random.uniform(99, 100), n, random.choice((BTC, ETH)), size=n / 7) for n in range(1, 400)]
-    single = started(prompted())
-    bulk = started(prompted())
+    single = new_desk(prompted())
+    bulk = new_desk(prompted())
     for n, tick in enumerate(ticks):
         step(single, tick)
         if n == 200:
             saved = single.snapshot()
-            single = started(prompted())
+            single = new_desk(prompted())
             single.restore(saved)
     for row in Frame.of_events(ticks, (BTC, ETH)).rows(0, len(ticks)):
         on_market_data(bulk, row)
@@ -198,4 +198,4 @@ def test_a_setting_makes_new_questions_only_if_it_is_shown(
 )
 def test_refuses_a_slot_that_cannot_be_filled(slot: str, reason: str) -> None:
     with pytest.raises(BookError, match=re.escape(reason)):
-        started(prompted("{{default}} {{" + slot + "}}", mask=True))
+        new_desk(prompted("{{default}} {{" + slot + "}}", mask=True))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.state import sealed
-from quorum.agents.settings import continued
+from quorum.agents.settings import with_new_settings
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
@@ -222,7 +222,7 @@ def test_a_lost_order_that_fills_beside_its_successor_leaves_the_goal_with_its_s
     case = Case()
     strategy = replace(case.desk.book.strategy, rule="external")
     risk = replace(case.desk.limits, order_quantity=D(2))
-    case.desk = continued(case.desk, replace(case.desk.book, strategy=strategy, risk=risk))
+    case.desk = with_new_settings(case.desk, replace(case.desk.book, strategy=strategy, risk=risk))
     case.faults.inject("delayed", "place", seconds=40)
     target = Target(instrument=BTC, legs=(Leg(size=1.0, levels=Levels(stop=90.0)),))
     case.tell(TargetsStated, "book", targets=(target,), saw=case.desk.seq)

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state.memory import Totals
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
@@ -37,7 +37,7 @@ def market(risk: dict[str, Any], bars: int = 20, atr: float = 2.0, move: float =
 
 def decided(scene: Scene, event: Event) -> str:
     """Return the quantity and its clamps, or the refusal."""
-    restarted = started(scene.desk.book)
+    restarted = new_desk(scene.desk.book)
     first = len(scene.journal)
     restarted.restore(scene.snapshot())
     answers = scene.send(event)

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import locked_in
+from quorum.agents.running import locked_symbols
 from quorum.schemas.base import Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, QuorumError
@@ -239,7 +239,7 @@ def test_a_flat_between_two_attempts_to_enter_holds_until_it_is_unlocked() -> No
     refuse_all(scene, step(scene, 1))
     scene.send(request(1.01, "flat"))
     assert orders(step(scene, 2) + step(scene, 3)) == []
-    assert len([*locked_in(scene.desk)]) == 1
+    assert len([*locked_symbols(scene.desk)]) == 1
     assert orders(scene.send(unlock(3.5), clock(3.5)) + step(scene, 4)) == ["buy 500 BTC"]
 
 

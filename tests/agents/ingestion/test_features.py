@@ -21,7 +21,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_TRADES
 from quorum.agents.ingestion.text_window import MAX_TEXTS
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state import ingestion
 from quorum.agents.step import on_market_data, step
 from quorum.schemas.base import NS_PER_S, Event
@@ -57,7 +57,7 @@ bars = st.lists(st.tuples(steps, steps, steps), min_size=1, max_size=70).map(
 
 
 def desk_after(*events: Event) -> Desk:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     for event in events:
         step(desk, event)
     return desk
@@ -70,7 +70,7 @@ def market_after(*events: Event) -> ingestion.MarketState:
 
 def shown(market: ingestion.MarketState) -> PricePart:
     """Return what a question shows of a market."""
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     desk.instrument_list[0].market = market
     return _price_part(desk, desk.instrument_list[0])
 
@@ -179,7 +179,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     ) -> None:
         seen.append([a, b, c, d])
 
-    desk = started(replace(market.book(), features=BOOK.features))
+    desk = new_desk(replace(market.book(), features=BOOK.features))
     host = CodeHost(desk, strategy=note)
     [instrument] = desk.instrument_list
     for each in market.frame().rows():
@@ -267,7 +267,7 @@ def test_a_late_bar_does_not_overwrite_a_newer_price() -> None:
 
 
 def test_instruments_do_not_affect_each_other() -> None:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     for i in range(1, 40):
         step(desk, bar(i, 100.0 + i))
         step(desk, bar(i, 10.0, key=ETH))
@@ -284,7 +284,7 @@ def last_id(desk: Desk, index: int) -> str:
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     named = [
         bar(1, 100.0),
         trade(2, 100.0, 7),
@@ -300,7 +300,7 @@ def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
 
 
 def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     frames = [
         frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.instrument_ids),
         frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.instrument_ids),
@@ -344,7 +344,7 @@ def test_the_tone_is_the_mean_over_the_text_window() -> None:
 
 
 def test_texts_are_dropped_when_too_many_or_too_old() -> None:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     for i in range(MAX_TEXTS + 50):
         vet(desk, i / 1000)
     assert len(desk.texts.tones) == MAX_TEXTS
@@ -358,12 +358,12 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
     [(BTC, {BTC}), ("BTC", {BTC}), ("ETH", {ETH}), ("WORLD", {BTC, ETH}), ("btc", {BTC, ETH})],
 )
 def test_a_text_concerns_its_own_instrument_or_all(key: str, concerned: set[str]) -> None:
-    desk = started(BOOK)
+    desk = new_desk(BOOK)
     assert set(text_window.instruments_concerned(desk, key)) == concerned
 
 
 def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
-    desk = started(make_book(["SPY@x", "QQQ@x"]))
+    desk = new_desk(make_book(["SPY@x", "QQQ@x"]))
     concerned = {key: list(text_window.instruments_concerned(desk, key)) for key in ("SPY", "SPY@x", "Fed")}
     assert concerned == {"SPY": ["SPY@x"], "SPY@x": ["SPY@x"], "Fed": ["SPY@x", "QQQ@x"]}
 
@@ -373,7 +373,7 @@ TEXTS = ((1.0, "Wire", 1.0), (5.0, "ann", -1.0), (9.0, "bob", 0.5))
 
 
 def desk_with(settings: dict[str, object], texts: Sequence[tuple[float, str, float]] = TEXTS) -> Desk:
-    desk = started(make_book([BTC], text=settings))
+    desk = new_desk(make_book([BTC], text=settings))
     for text in texts:
         vet(desk, *text)
     return desk
@@ -466,7 +466,7 @@ def test_ignores_imported_history_that_is_shorter_or_does_not_match() -> None:
 
 
 def test_imported_history_never_replaces_warm_averages() -> None:
-    desks = [started(make_book([BTC], features={"ema_slow": SLOW}, strategy={"rule": "ema_cross"})) for _ in range(2)]
+    desks = [new_desk(make_book([BTC], features={"ema_slow": SLOW}, strategy={"rule": "ema_cross"})) for _ in range(2)]
     for desk, bars_seen in zip(desks, (SLOW - 1, SLOW), strict=True):
         for event in (*bar_events([(3.0, 2.0, 2.5)] * bars_seen), history_of([(2.0, 1.0, 1.5)] * 20)):
             step(desk, event)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
-from quorum.agents.settings import continued
+from quorum.agents.settings import with_new_settings
 from quorum.agents.state.memory import DIMENSIONS
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
@@ -175,7 +175,7 @@ def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
 def test_the_memory_survives_a_change_of_the_book() -> None:
     desk = after([WIN, WIN, WIN, LOSS]).desk
     book = replace(make_book([ETH, BTC]), rag=RagSettings(max_trades=3))
-    before, now = (similar_trades(each, each.instruments[BTC], 1) for each in (desk, continued(desk, book)))
+    before, now = (similar_trades(each, each.instruments[BTC], 1) for each in (desk, with_new_settings(desk, book)))
     assert (len(before), now) == (4, before[:3])
 
 

@@ -99,8 +99,8 @@ def test_a_split_rounds_an_entry_down_and_its_stop_up() -> None:
     orders = enter(scene)
     scene.send(make_input(CorporateActionTaken, 1.5, BTC, action="split", per_share=1 / 3), bar(2, 300.0))
     known = scene.desk.instruments[BTC].orders
-    assert known.working[orders["entry"].id].open == Decimal("3.333")
-    assert known.protective[orders["stop"].id].open == Decimal("3.334")
+    assert known.working[orders["entry"].id].open_quantity == Decimal("3.333")
+    assert known.protective[orders["stop"].id].open_quantity == Decimal("3.334")
 
 
 def test_a_fill_that_leaves_nothing_ends_its_order_and_the_rest_is_ordered_again() -> None:

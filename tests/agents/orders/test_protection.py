@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import outstanding_in
+from quorum.agents.running import outstanding_by_instrument
 from quorum.ledger.order_states import TOO_SMALL_ALONE
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
@@ -79,7 +79,7 @@ def test_an_entry_that_ends_unfilled_cancels_its_stop_and_target(end: Any) -> No
     answers = scene.moment(end(orders["entry"]), wants(1, "flat"))
     assert cancels(answers) == {orders["stop"].id, orders["take_profit"].id}
     assert kinds(scene.send(canceled(orders["stop"]), canceled(orders["take_profit"]))) == []
-    assert not outstanding_in(scene.desk)[BTC].orders
+    assert not outstanding_by_instrument(scene.desk)[BTC].orders
 
 
 # Until the position is closed
@@ -95,7 +95,7 @@ def test_stop_and_target_cancel_each_other_once_the_position_is_closed(hit: Orde
     assert {each.reason for each in all_of(CancelRequested, answers)} == {"position closed"}
     assert cancels(answers) == {order.id for order in left}
     assert kinds(scene.send(*map(canceled, left))) == []
-    assert not outstanding_in(scene.desk)[BTC].orders
+    assert not outstanding_by_instrument(scene.desk)[BTC].orders
 
 
 @pytest.mark.parametrize("hit", ["stop", "take_profit"])

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import change_refusal
-from quorum.agents.running import outstanding_in
+from quorum.agents.running import outstanding_by_instrument
 from quorum.projection.wording.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
@@ -96,7 +96,7 @@ def test_a_routed_position_keeps_its_signal_and_is_killed_once() -> None:
     fill_all(scene, bars(scene, RISING))
     book = scene.desk.book
     assert "routing" in change_refusal(
-        book, replace(book, execution=ExecutionSettings()), outstanding_in(scene.desk), book.cash
+        book, replace(book, execution=ExecutionSettings()), outstanding_by_instrument(scene.desk), book.cash
     )
     assert only(OrderRequested, scene.send(kill(5))).instrument == B
 

@@ -257,7 +257,7 @@ def test_another_programs_targets_are_reused(tmp_path: Path) -> None:
 
 def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as other_release:
-        other_release.setattr("quorum.agents.step.is_current", lambda *_: False)
+        other_release.setattr("quorum.agents.step.is_goal_current", lambda *_: False)
         Played(tmp_path, RULE, EVENTS, Planted())
     assert "does not repeat the session's orders" in quorum("compare", tmp_path).err
     (tmp_path / "log" / "orders.jsonl").write_bytes(b"\n")

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from msgspec import convert
 from msgspec.structs import replace
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings
@@ -51,7 +51,7 @@ class Stage(Scene):
         self.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
 
     def moment(self, *events: Event) -> list[Event]:
-        restarted = started(self.desk.book)
+        restarted = new_desk(self.desk.book)
         first = len(self.journal)
         restarted.restore(self.snapshot())
         answers = super().moment(*events)

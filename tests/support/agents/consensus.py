@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.state.accuracy import Accuracy
 from quorum.agents.state.consensus import OutcomesState
 from quorum.agents.state.recent_ids import RecentInputs
@@ -73,7 +73,7 @@ def give_outcomes(scene: Scene, outcomes: Sequence[tuple[int, int]], confidence:
 
 def state_of(scene: Scene) -> bytes:
     """Return the desk's state without its place in the journal, and without the predictions that it only measures."""
-    desk = started(scene.desk.book)
+    desk = new_desk(scene.desk.book)
     desk.restore(scene.snapshot())
     desk.now = desk.seq = desk.due = 0
     desk.cause = ""

@@ -7,8 +7,8 @@ from quorum.agents import agenda, valuation
 from quorum.agents.delivery import deliver_all
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.settings import continued
-from quorum.agents.step import begin, step
+from quorum.agents.settings import with_new_settings
+from quorum.agents.step import advance_to, step
 from quorum.ledger.money import CONTEXT, exact
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
@@ -40,7 +40,7 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
     desk.events = []
     desk.closed_bars = ()
     with localcontext(CONTEXT):
-        begin(desk, entry)
+        advance_to(desk, entry)
         deliver_all(desk, [entry])
     agenda.retry_postponed(desk)
     return desk.events
@@ -89,7 +89,7 @@ class Witness:
 
     def change(self, entry: Event, book: Book) -> list[Event]:
         """Continue with a desk that has other settings, as if the last journal record had asked for them."""
-        self.desk = continued(self.desk, book)
+        self.desk = with_new_settings(self.desk, book)
         for answer in self.desk.events:
             self._check_answer(entry, answer)
         return self.desk.events

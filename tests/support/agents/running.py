@@ -5,7 +5,7 @@ from decimal import Decimal
 from typing import Any
 
 from quorum.agents import valuation
-from quorum.agents.running import RunningBook, positions_in
+from quorum.agents.running import RunningBook, open_positions
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.events.control import BookChangeRequested
@@ -62,7 +62,7 @@ class Stage:
         return step_or_vote(self.desk, entry) if type(entry) is ConsensusReached else self.running.process(entry)
 
     def held(self, key: str = BTC) -> Decimal:
-        return positions_in(self.desk).get(key, Decimal(0))
+        return open_positions(self.desk).get(key, Decimal(0))
 
     def change(self, minutes: float, *instruments: Any, **sections: Any) -> list[Event]:
         """Request the stage's initial settings with the given changes."""

@@ -6,7 +6,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
@@ -31,7 +31,7 @@ class Scene:
 
     def __init__(self, book: Book) -> None:
         """Start a book's desk, and load its strategy and its risk file."""
-        self.desk = started(book)
+        self.desk = new_desk(book)
         self.host, self.witness = CodeHost(self.desk), Witness(self.desk)
         self.journal: list[Event] = []
         self.emitted: list[Event] = []
@@ -76,7 +76,7 @@ class Scene:
         """Continue with a new desk and a newly loaded strategy, both restored from snapshots."""
         desk = self.desk.snapshot()
         host = self.host.snapshot()
-        self.desk = self.witness.desk = started(self.desk.book)
+        self.desk = self.witness.desk = new_desk(self.desk.book)
         self.desk.restore(desk)
         self.host = CodeHost(self.desk)
         self.host.restore(host)

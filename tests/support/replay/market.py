@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import numpy as np
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.connectors.voters import offline_voters
 from quorum.ledger.money import CENT
 from quorum.market.frame import Floats, Frame, Ints
@@ -150,7 +150,7 @@ def _commands(rng: np.random.Generator, minutes: int) -> list[Event]:
 def engine_of(book: Book, log: Log, recorded: RecordedVerdicts | None = None) -> Engine:
     """Return an engine with every agent that writes to `log`."""
     gateway = ReplayGateway(book, recorded or RecordedVerdicts(), offline_voters(book))
-    desk = started(book)
+    desk = new_desk(book)
     return Engine(desk, CodeHost(desk), SimulatedExchange(book), gateway, log)
 
 

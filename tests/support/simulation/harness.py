@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import count, islice
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.market.frame import Frame
 from quorum.replay.engine import Engine
@@ -116,7 +116,7 @@ class Observer:
 def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> list[Event]:
     """Replay a scenario, and return the events in the order in which they were logged."""
     observer = Observer(scenario.seed)
-    desk = started(scenario.book)
+    desk = new_desk(scenario.book)
     frame = scenario.frame
     engine = observer.engine = Engine(desk, CodeHost(desk), SimulatedExchange(desk.book), gateway, observer)
     inputs = sorted(scenario.inputs, key=lambda each: each.observed_at)
@@ -127,13 +127,13 @@ def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> l
 
 def with_restarts(finished: Run, every: int) -> list[Event]:
     """Return the log that a run's journal alone gives, on a desk that restarts after every so many entries."""
-    desk = started(finished.scenario.book)
+    desk = new_desk(finished.scenario.book)
     log = list[Event]()
     for entry in (event for event in finished.events if type(event) in INPUTS):
         log += [entry, *step(desk, entry)]
         if entry.seq % every == 0:
             saved = desk.snapshot()
-            desk = started(desk.book)
+            desk = new_desk(desk.book)
             desk.restore(saved)
     return log
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from quorum.agents.commands.stage import is_allowed
 from quorum.agents.running import RunningBook
-from quorum.agents.step import begin
+from quorum.agents.step import advance_to
 from quorum.market.frame import Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -296,7 +296,7 @@ def _only_noted(snapshot: bytes, request: Command) -> bytes:
     running = RunningBook(request.book)
     running.restore(snapshot)
     assert running.desk
-    begin(running.desk, request)
+    advance_to(running.desk, request)
     is_allowed(running.desk, request)  # a signature is used up either way
     return running.snapshot()
 

@@ -9,7 +9,7 @@ import ccxt
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.settings import started
+from quorum.agents.settings import new_desk
 from quorum.agents.step import step
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.from_instruments import implied_feeds
@@ -118,7 +118,7 @@ def test_whenever_it_starts_and_after_a_downtime_each_action_has_counted_once(
     trust(code)
     book = make_book([KEY], 0, currency="USD", features={"bar_s": 86_400}, strategy={"rule": code})
     market = Market(monkeypatch)
-    backtest = started(book, began_at=1)
+    backtest = new_desk(book, began_at=1)
     for seq, event in enumerate(undisturbed(), 1):
         step(backtest, replace(event, seq=seq))
     with running(book, market.morning_of(first_day)) as rig:

@@ -17,7 +17,7 @@ from quorum.agents.breakers import board, strategy
 from quorum.agents.commands.stage import COMMANDS
 from quorum.agents.delivery import deliver
 from quorum.agents.desk import Desk
-from quorum.agents.step import begin
+from quorum.agents.step import advance_to
 from quorum.connectors.alerts.message import REPEAT, AlertMessage
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
@@ -256,7 +256,7 @@ def kinds_of(*events: Event) -> list[str]:
 
 def emitted(act: Callable[..., object], *arguments: object, book: Book = BOOK) -> list[Event]:
     desk = Desk(book)
-    begin(desk, CAUSE)
+    advance_to(desk, CAUSE)
     act(desk, *arguments)
     return desk.events
 
@@ -302,7 +302,7 @@ def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quote
 def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
     world = World()
     desk = Desk(BOOK)
-    begin(desk, CAUSE)
+    advance_to(desk, CAUSE)
     strategy.on_silent_strategy(desk)
     [title] = world.deliver(*desk.events)
     assert title.startswith("[critical]")

@@ -1,6 +1,7 @@
 """The live host: runs the agents on Faust and Kafka, or on SQLite. It moves bytes, and decides nothing.
 
-app.py         the Faust application and its agents; start reading here
+app.py         the Faust application, which lists its agents
+agents/        one file for each Faust agent; start reading here
 workers/       one folder for each role: feeds, sequencer, strategy, desk, gateway, executors, lake, alerts
 transports/    where events are kept: Kafka, or one SQLite file
 event_log.py   the interface of both transports, for commands, feeds and viewers

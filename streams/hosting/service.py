@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from quorum.connectors.venues.credentials import Credentials
     from quorum.streams.hosting.worker_process import Role
     from quorum.streams.workers.feeds.book_feeds import FeedPlan
-    from quorum.streams.workers.feeds.workers import ProcessedRole
+    from quorum.streams.workers.feeds.window_processor import WindowRole
 
 
 class Service(Process):
@@ -223,10 +223,10 @@ class Service(Process):
         )
 
     def add_processor(
-        self, role: ProcessedRole, start: Literal["earliest", "latest"], per_day_usd: Decimal | None
+        self, role: WindowRole, start: Literal["earliest", "latest"], per_day_usd: Decimal | None
     ) -> None:
         """Add the part that builds bars or measures sentiment; with a spending cap, also by Amazon Comprehend."""
-        from quorum.streams.hosting.agent_parts import ProcessingPart
+        from quorum.streams.hosting.agent_services import WindowService
         from quorum.streams.workers.feeds.comprehend import comprehend_windows
 
         windows = None
@@ -235,7 +235,7 @@ class Service(Process):
 
             windows = partial(comprehend_windows, self.kafka, Comprehend(), per_day_usd)
         self.acts_as.append(role)
-        self.parts[role] = lambda: ProcessingPart(self.kafka, role, worker=self.worker, start=start, windows=windows)
+        self.parts[role] = lambda: WindowService(self.kafka, role, worker=self.worker, start=start, windows=windows)
 
 
 def feed_service(name: str, settings: Kind, worker: str, port: int, host: str) -> Service:

@@ -19,7 +19,7 @@ from typing import Any, Literal
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
-from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
+from quorum.streams.hosting.agent_services import DeskService, StrategyService
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerService, supervise, tune_interpreter
@@ -35,8 +35,8 @@ from quorum.streams.workers.sequencer.command_watch import CommandWatch
 from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
 from quorum.streams.workers.sequencer.sequencer import Pace, Sequencer
 from quorum.streams.workers.sequencer.sharing import Readers
-from quorum.streams.workers.strategy.agent import PartitionLog
 from quorum.streams.workers.strategy.attached import AttachedStrategies
+from quorum.streams.workers.strategy.partition_log import PartitionLog
 
 Role = Literal["sequencer", "desk", "strategy", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "strategy", "gateway", "executor")
@@ -120,7 +120,7 @@ class Worker:
         self._name = name
         self._start = start
         self._extra_roles = dict(extra_roles or {})
-        self._desk: DeskPart | None = None
+        self._desk: DeskService | None = None
         self._may_idle = may_idle
         self._clock = SteadyClock()
         self._pace = Pace()
@@ -141,7 +141,7 @@ class Worker:
             "gateway": partial(FollowingPart, self._registry, attrgetter("asked"), self._gateway),
         }
         if "sequencer" not in self._roles:
-            makers["strategy"] = partial(StrategyPart, self._kafka, self._name, self._clock)
+            makers["strategy"] = partial(StrategyService, self._kafka, self._name, self._clock)
         parts: dict[str, Callable[[], WorkerService]] = {role: makers[role] for role in self._roles if role in makers}
         parts |= self._helpers() | self._extra_roles
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
@@ -181,8 +181,8 @@ class Worker:
         desk = self._desk
         return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
 
-    def _make_desk(self) -> DeskPart:
-        self._desk = DeskPart(self._kafka, self._name, clock=self._clock)
+    def _make_desk(self) -> DeskService:
+        self._desk = DeskService(self._kafka, self._name, clock=self._clock)
         return self._desk
 
     def _has_paper_book(self, partition: int) -> bool:

@@ -19,7 +19,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.series.quoted import QUOTED
-from quorum.streams.hosting.agent_parts import DeskPart
+from quorum.streams.hosting.agent_services import DeskService
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
@@ -71,7 +71,7 @@ def rehearse(
         parts: dict[str, WorkerService] = {
             "executor": RehearsalExecutor(stage, partition_of(book.name), book),
             "gateway": KafkaGateway(stage, [book], rehearsal=recorded),
-            "desk": DeskPart(stage, "", [book]),
+            "desk": DeskService(stage, "", [book]),
             "sequencer": sequencer,
         }
         _run(parts, sequencer.done, stopping)

@@ -19,13 +19,14 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
+from quorum.streams.workers.desk.partition import SNAPSHOTS_AT_ONCE, DeskPartition
 from quorum.streams.workers.desk.progress import processed
-from quorum.streams.workers.desk.worker import SNAPSHOTS_AT_ONCE, DeskPartition
 from tests.support.agents.builders import clock, make_input
 from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
 from tests.support.patience import PATIENCE_S
@@ -37,7 +38,9 @@ NEIGHBOR = next(name for name in map("b{}".format, range(99)) if partition_of(na
 CHILD = """
 import json, os, signal, sys
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.streams.workers.desk import worker as desk
+from quorum.streams.agents.decide_orders import decide_on
+from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.workers.desk import partition as desk
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
@@ -63,7 +66,7 @@ class Mortal(KafkaPublisher):
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
 partition = desk.DeskPartition(kafka, arguments["partition"], [book_of()], Mortal(kafka))
 for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
-    partition.process([desk.JournalRecord.of(message)])
+    decide_on(partition, [JournalRecord.of(message)])
 """
 
 
@@ -110,8 +113,8 @@ def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fe
     publisher = KafkaPublisher(kafka)
     records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
-    desk.process(records[:10])
-    desk.process(records[10:])
+    decide_on(desk, records[:10])
+    decide_on(desk, records[10:])
     assert outputs(kafka) == by_topic(expected())
     publisher.confirm()
     reported = [decode_trusted(message.value() or b"").seq for message in read_back(kafka, PROGRESS, PARTITION, 0)]
@@ -126,7 +129,7 @@ def test_a_restarted_desk_resends_nothing_covered_by_its_progress(kafka: Kafka) 
     before = outputs(kafka)
     assert before == by_topic(expected())
     desk = process_all(kafka, len(last) // 2)
-    assert desk.hosts[HISTORY.book.name].seq == last[-1]
+    assert desk.runners[HISTORY.book.name].seq == last[-1]
     assert outputs(kafka) == before
 
 
@@ -184,8 +187,8 @@ def test_a_changed_book_publishes_its_new_decisions(kafka: Kafka) -> None:
 
 def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     last = publish(kafka, HISTORY, 7)
-    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
-    producer = process_all(kafka)._snapshots._producer
+    monkeypatch.setattr("quorum.streams.workers.desk.partition.SNAPSHOT_EVERY_NS", 0)
+    producer = process_all(kafka).snapshots._producer
     assert producer is not None
     assert not producer.flush(PATIENCE_S)  # the desk does not wait for snapshots
     saved = [message.value() for message in read_back(kafka, SNAPSHOTS, PARTITION, 0)]
@@ -196,21 +199,21 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
         reads.append((topic, start))
         return read_back(kafka, topic, partition, start, end)
 
-    monkeypatch.setattr("quorum.streams.workers.desk.worker.read_back", record_reads)
-    assert process_all(kafka).offset == len(last)
+    monkeypatch.setattr("quorum.streams.workers.desk.recovery.read_back", record_reads)
+    assert process_all(kafka).next_offset == len(last)
     assert [start for topic, start in reads if topic == JOURNAL] == [len(last)]
     assert duplicates(outputs(kafka)) == 0
 
 
 @pytest.mark.nightly
 def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr("quorum.streams.workers.desk.partition.SNAPSHOT_EVERY_NS", 0)
     names = [name for name in map("b{}".format, range(99)) if partition_of(name) == PARTITION][: SNAPSHOTS_AT_ONCE + 1]
     books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
     desk = DeskPartition(kafka, PARTITION, books, KafkaPublisher(kafka))
     for offset in range(2):
-        desk.process([JournalRecord(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
-    desk._snapshots.finish()
+        decide_on(desk, [JournalRecord(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
+    desk.snapshots.finish()
     assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
 
@@ -224,7 +227,7 @@ def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
     producer.flush()
     last = publish(kafka, HISTORY, 1)
     desk = process_all(kafka, start=len(last))
-    assert desk.hosts.keys() == {HISTORY.book.name}
+    assert desk.runners.keys() == {HISTORY.book.name}
     assert list(read_back(kafka, BOOKS, PARTITION, 0)) == []
 
 
@@ -240,5 +243,5 @@ def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) 
         headers = frame_headers(SequencerCheckpoint({NEIGHBOR: seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
-        desks[seq].process([JournalRecord(PARTITION, seq, line, headers)])
-    assert first.hosts[NEIGHBOR].seq == len(entries)
+        decide_on(desks[seq], [JournalRecord(PARTITION, seq, line, headers)])
+    assert first.runners[NEIGHBOR].seq == len(entries)

@@ -14,9 +14,9 @@ from faust.transport.consumer import Consumer
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.hosting.agent_parts import DeskPart
+from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.hosting.agent_services import DeskService
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk import worker as application
 from tests.support.patience import PATIENCE_S, is_reached
 
 pytestmark = pytest.mark.nightly
@@ -25,8 +25,8 @@ ROOT = Path(__file__).parents[2]
 STUCK = """
 import json, sys, threading, time
 import faust
-from quorum.streams.hosting.agent_parts import DeskPart
-from quorum.streams.workers.desk import worker as application
+from quorum.streams.hosting.agent_services import DeskService
+from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.transports.kafka.faust import running as fausthost
 from quorum.streams.transports.kafka.settings import Kafka
 
@@ -36,10 +36,10 @@ def process(desk, partition, records):
 async def stop(app):
     time.sleep(1_000)  # as Faust does: it waits for a thread, and no event loop runs meanwhile
 
-application.DeskAgent.process = process
+DeskRole.handle_fetch = process
 faust.App.stop = stop
 fausthost.FINISH_S = 0.2
-DeskPart(Kafka(**json.loads(sys.argv[1])), "").run(threading.Event())
+DeskService(Kafka(**json.loads(sys.argv[1])), "").run(threading.Event())
 """
 
 
@@ -58,7 +58,7 @@ def test_a_crashed_desk_ends_even_if_faust_waits_for_a_commit(kafka: Kafka, monk
     async def commit_and_end_transactions(_: Consumer) -> None:
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(application.DeskAgent, "process", process)
+    monkeypatch.setattr(DeskRole, "handle_fetch", process)
     monkeypatch.setattr("quorum.streams.transports.kafka.faust.fetching.COMMIT_S", 0.2)
     monkeypatch.setattr(Consumer, "commit_and_end_transactions", commit_and_end_transactions)
     publish(kafka)
@@ -66,7 +66,7 @@ def test_a_crashed_desk_ends_even_if_faust_waits_for_a_commit(kafka: Kafka, monk
 
     def run() -> None:
         try:
-            DeskPart(kafka, "").run(threading.Event())
+            DeskService(kafka, "").run(threading.Event())
         except KafkaError as error:
             raised.append(error)
 

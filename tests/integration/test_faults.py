@@ -15,6 +15,7 @@ from quorum.schemas.base import market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
+from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.membership import Membership
@@ -22,7 +23,7 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
-from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.desk.partition import DeskPartition
 from tests.support.integration.fault_kinds import limit_snapshots
 from tests.support.integration.faults import Result, SessionRunner
 from tests.support.integration.session import write_live_book
@@ -72,22 +73,22 @@ def test_a_worker_replaced_by_its_namesake_fails_instead_of_hanging(kafka: Kafka
 def test_a_desk_logs_a_failed_snapshot_and_continues(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr("quorum.streams.workers.desk.partition.SNAPSHOT_EVERY_NS", 0)
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     limit_snapshots(kafka, 10)
     desk = DeskPartition(kafka, partition_of(book.name), [book], KafkaPublisher(kafka))
     before = _unsaved(book)
     with caplog.at_level(logging.ERROR):
         for seq in range(1, round(PATIENCE_S / 0.1)):
-            desk.process([_record(book, seq)])
+            decide_on(desk, [_record(book, seq)])
             if _unsaved(book) > before:
                 break
             time.sleep(0.1)
     assert _unsaved(book) > before
     assert "state not saved" in caplog.text
-    processed = desk.hosts[book.name].seq
-    desk.process([_record(book, processed + 1)])
-    assert desk.hosts[book.name].seq == processed + 1
+    processed = desk.runners[book.name].seq
+    decide_on(desk, [_record(book, processed + 1)])
+    assert desk.runners[book.name].seq == processed + 1
 
 
 def _record(book: Book, seq: int) -> JournalRecord:

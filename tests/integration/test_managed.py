@@ -58,7 +58,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     path.write_text(yaml.safe_dump(BOOK))
     book = load_book(path)
     minutes = count((time.time_ns() - at(0)) // NS_PER_MIN + 60)  # exits ignore a bar that ended before the entry
-    prelude = f"{JOURNAL_TIME}\nfrom quorum.streams.workers.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
+    prelude = f"{JOURNAL_TIME}\nfrom quorum.streams.workers.desk import partition; partition.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
         for role in ("sequencer", "strategy", "executor"):

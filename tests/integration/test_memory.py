@@ -12,7 +12,7 @@ from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk import worker
+from quorum.streams.workers.desk import partition
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots
 from tests.support.agents.memories import fill_memory
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.nightly
 
 
 def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)
+    monkeypatch.setattr(partition, "SNAPSHOT_EVERY_NS", 0)
     rag = RagSettings(max_trades=150_000, max_age_days=0.1)
     records = publish(kafka, HISTORY, 1)
     old = BookRunner(HISTORY.book.name, replace(HISTORY.book, rag=rag))
@@ -34,9 +34,9 @@ def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, m
     snapshots.finish()
 
     desk = process_all(kafka, 1, rag=rag)
-    desk.close()
+    desk.save_all_snapshots()
     old.feed(HISTORY.journal)
-    assert desk.hosts[old.name].running.snapshot() == old.running.snapshot()
+    assert desk.runners[old.name].running.snapshot() == old.running.snapshot()
     assert 4 <= sum(1 for _ in read_back(kafka, SNAPSHOTS, PARTITION, 0)) < len(records) / 5
 
     (tmp_path / "log").mkdir()

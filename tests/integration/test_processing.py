@@ -19,12 +19,12 @@ from quorum.lake.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.hosting.agent_parts import ProcessingPart
+from quorum.streams.hosting.agent_services import WindowService
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.comprehend import KafkaSpending, comprehend_windows
+from quorum.streams.workers.feeds.window_processor import WindowRole
 from quorum.streams.workers.feeds.windows import Windows
-from quorum.streams.workers.feeds.workers import ProcessedRole
 from tests.support.integration.feeding import published
 from tests.support.integration.session import Session
 from tests.support.lake.processed.trades import AT, Trade, table, trade
@@ -71,12 +71,12 @@ def send(kafka: Kafka, events: Iterable[Event]) -> None:
 @contextmanager
 def working(
     kafka: Kafka,
-    role: ProcessedRole,
+    role: WindowRole,
     windows: Callable[[], Windows] | None = None,
     start: Literal["earliest", "latest"] = "earliest",
 ) -> Iterator[None]:
     stopping = threading.Event()
-    part = ProcessingPart(kafka, role, start=start, windows=windows)
+    part = WindowService(kafka, role, start=start, windows=windows)
     thread = threading.Thread(target=part.run, args=(stopping,))
     thread.start()
     try:
@@ -104,7 +104,7 @@ def test_bars_are_complete_and_consistent_after_a_takeover(
     end = list(quotes(AT + 1_200 * 7 * NS_PER_S + 60 * NS_PER_MIN + LATENESS_NS))
     expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns)))
     if loses_position:
-        monkeypatch.setattr("quorum.streams.workers.feeds.workers.WindowHandler.commit", forget)
+        monkeypatch.setattr("quorum.streams.workers.feeds.window_handler.WindowHandler.commit", forget)
     send(kafka, [tick(each) for each in trades[:700]])
     with working(kafka, "bars"):
         wait_for(lambda: len(published(kafka, "bars")) > 100)
@@ -245,7 +245,7 @@ def test_comprehend_is_paid_once_if_a_worker_dies_after_publishing(kafka: Kafka,
     windows = partial(comprehend_windows, kafka, service, Decimal("0.0096"))
     send(kafka, texts[:32])
     with monkeypatch.context() as dying:
-        dying.setattr("quorum.streams.workers.feeds.workers.WindowHandler.commit", forget)
+        dying.setattr("quorum.streams.workers.feeds.window_handler.WindowHandler.commit", forget)
         with working(kafka, "sentiment", windows):
             wait_for(lambda: len(measured()) == 4)
     assert service.read == 30

@@ -58,7 +58,7 @@ from tests.support.pinned import pinned
 pytestmark = pytest.mark.nightly
 
 ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
-SNAPSHOTS_EVERY_5_S = "from quorum.streams.workers.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
+SNAPSHOTS_EVERY_5_S = "from quorum.streams.workers.desk import partition as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
 """Lets a killed desk resume from a snapshot instead of the start of the journal."""
 Command = BookPaused | BookResumed | TradeConfirmed | TradeDeclined | KillSwitchPulled | RulesChanged
 STEPS = 400

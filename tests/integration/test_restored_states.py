@@ -28,6 +28,7 @@ from quorum.schemas.topics import (
     TARGETS,
     TOPIC_OF,
 )
+from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.admin import add_partitions, delete_topics
 from quorum.streams.transports.kafka.lag import bounds_of
@@ -37,8 +38,8 @@ from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import OFFSET, SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.desk.book_runner import BookRunner
+from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.desk.snapshots import PIECE
-from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.paper.account import Offsets, PaperBook
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
@@ -124,7 +125,9 @@ def test_the_desk_publishes_what_the_lake_lacks_and_little_more(
     assert minutes(kafka, SNAPSHOTS) == [*range(snapshot - 60, snapshot + 1, 10)]
     assert (minutes(kafka, ACCOUNTS)[-1], minutes(kafka, PROGRESS)[-1]) == (account, progress)
 
-    DeskPartition(kafka, N, (), KafkaPublisher(kafka)).process(map(JournalRecord.of, read_back(kafka, JOURNAL, N, 0)))
+    decide_on(
+        DeskPartition(kafka, N, (), KafkaPublisher(kafka)), map(JournalRecord.of, read_back(kafka, JOURNAL, N, 0))
+    )
     lived = [
         decode_trusted(x.value or b"").id for x in life.topics[PORTFOLIO] if minute_of(x) <= ends.get(JOURNAL, MINUTES)
     ]

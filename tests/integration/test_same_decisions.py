@@ -22,6 +22,7 @@ from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS
+from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
@@ -31,7 +32,7 @@ from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
-from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.registry import Registry
@@ -195,9 +196,9 @@ class Roles:
             executor._release()
 
     def _decide(self) -> None:
-        self._desk.process(map(JournalRecord.of, self._journal.poll(0.1)))
+        decide_on(self._desk, map(JournalRecord.of, self._journal.poll(0.1)))
         self._publisher.confirm()
-        self._decided = self._desk.hosts[BOOK.name].seq if self._desk.hosts else 0
+        self._decided = self._desk.runners[BOOK.name].seq if self._desk.runners else 0
 
 
 @pytest.fixture(autouse=True)

@@ -17,14 +17,14 @@ from msgspec import structs
 from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.hosting.agent_parts import DeskPart
+from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.hosting.agent_services import DeskService
 from quorum.streams.transports.kafka import cluster
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.workers.desk import worker as application
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.session import ROOT
 from tests.support.patience import PATIENCE_S
@@ -123,8 +123,8 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
         loop.call_soon_threadsafe(records.put_nowait, next(fetched).value)
         return 0
 
-    monkeypatch.setattr(application.DeskAgent, "process", process)
-    app = DeskPart(kafka, "").create_app(data_dir=folder)
+    monkeypatch.setattr(DeskRole, "handle_fetch", process)
+    app = DeskService(kafka, "").create_app(data_dir=folder)
     app.in_worker = True
     app.loop = loop
     app.finalize()

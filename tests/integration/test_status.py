@@ -69,7 +69,7 @@ def test_shows_the_position_and_lag_of_the_desk(kafka: Kafka) -> None:
     assert (book["book"], book["seq"], book["lag"]) == ("btc", None, None)
     desk = decide(kafka)
     (book,) = json.loads(quorum("status", "--json").out)["books"]
-    assert book["seq"] == book["journal_seq"] == desk.hosts["btc"].seq > 0
+    assert book["seq"] == book["journal_seq"] == desk.runners["btc"].seq > 0
     assert (book["lag"], book["partial"]) == (0, False)
 
 
@@ -178,7 +178,7 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
     processed[PARTITION] = None
     lag.measure()
     assert lag.reason().startswith(f"journal partition {PARTITION} is ")
-    processed[PARTITION] = decide(kafka).offset
+    processed[PARTITION] = decide(kafka).next_offset
     lag.measure()
     assert lag.reason() == ""
     assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is not None
@@ -197,7 +197,7 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
 def test_removes_the_gauges_of_a_retired_book(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
-    processed = {PARTITION: decide(kafka).offset}
+    processed = {PARTITION: decide(kafka).next_offset}
     running = [BOOK]
     lag = JournalLag(kafka, lambda: running, lambda: processed)
     lag.measure()

@@ -19,22 +19,24 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.agents import build_bars
+from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.app import create_app
-from quorum.streams.transports.kafka.faust.fetching import Fetched
+from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.worker import DeskAgent
+from quorum.streams.workers.feeds.window_handler import WindowHandler
+from quorum.streams.workers.feeds.window_processor import PartitionState
 from quorum.streams.workers.feeds.windows import Watermark
-from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
 from tests.support.lake.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, tick
 
 PLACE = TP(JOURNAL, 0)
 
 
-def make_app(kafka: Kafka, agent: Any) -> Any:
-    return create_app(kafka, "desk", desk=JournalHandler(kafka, agent))
+def make_app(kafka: Kafka, role: Any) -> Any:
+    return create_app(kafka, "desk", desk=JournalHandler(kafka, role))
 
 
 @asynccontextmanager
@@ -47,10 +49,10 @@ async def agent_of(app: Any, name: str) -> AsyncIterator[Any]:
             yield agent
 
 
-def fetch_of(place: TP, values: dict[int, bytes]) -> Fetched:
+def fetch_of(place: TP, values: dict[int, bytes]) -> Fetch:
     """Return a fetch with these values, by offset."""
     records = [ConsumerRecord(*place, offset, 0, 0, None, value, None, 0, 0, ()) for offset, value in values.items()]
-    return Fetched(place, 0, min(values), records, max(values) + 1)
+    return Fetch(place, 0, min(values), records, max(values) + 1)
 
 
 def test_the_command_faust_lists_the_agents(tmp_path: Path) -> None:
@@ -66,11 +68,11 @@ def test_a_journal_agent_commits_what_it_has_processed_and_skips_what_it_does_no
 ) -> None:
     seen: list[int] = []
 
-    def process(_partition: int, records: Iterable[JournalRecord]) -> int:
+    def handle_fetch(_partition: int, records: Iterable[JournalRecord]) -> int:
         seen.extend(each.offset for each in records)
         return 90
 
-    handler = JournalHandler(Kafka(), Mock(process=process))
+    handler = JournalHandler(Kafka(), Mock(handle_fetch=handle_fetch))
     consumer = handler.consumer = AsyncMock()
 
     async def run() -> None:
@@ -84,7 +86,7 @@ def test_a_journal_agent_commits_what_it_has_processed_and_skips_what_it_does_no
     asyncio.run(run())
     assert seen == [4, 6]
     consumer.skip_to.assert_awaited_once_with(PLACE, 90)
-    consumer.commit_with_note.assert_awaited_once_with({PLACE: 7}, "")
+    consumer.commit_offsets.assert_awaited_once_with({PLACE: 7}, "")
 
 
 @pytest.mark.parametrize(("generation", "is_used"), [(0, True), (7, False)])
@@ -94,15 +96,19 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
     ticks = {n: encode(tick(trade(KEY, n, n * NS_PER_MIN // 4))) for n in range(8)}
     fetched = fetch_of(TP("ticks", 0), ticks)._replace(generation=generation)
     published: list[Event] = []
-    monkeypatch.setattr("quorum.streams.workers.feeds.workers.KafkaPublisher", lambda _: Mock(send=published.append))
-    monkeypatch.setattr("quorum.streams.workers.feeds.workers.SETTLE_S", 0)
-    monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Watermark(), 0, 8)})
-    monkeypatch.setattr(WindowHandler, "_read_ends", lambda _: {("ticks", 0): 8})
-    handler = WindowHandler(Kafka(), "bars", group="group", start="earliest")
+    monkeypatch.setattr(
+        "quorum.streams.workers.feeds.window_handler.KafkaPublisher", lambda _: Mock(send=published.append)
+    )
+    monkeypatch.setattr("quorum.streams.workers.feeds.window_handler.SETTLE_S", 0)
+    monkeypatch.setattr(
+        WindowHandler, "_read_partition_states", lambda *_: {("ticks", 0): PartitionState(-1, Watermark(), 0, 8)}
+    )
+    monkeypatch.setattr(WindowHandler, "_read_end_offsets", lambda _: {("ticks", 0): 8})
+    handler = build_bars.make_handler(Kafka(), group="group", start="earliest")
 
     async def run() -> None:
         app = create_app(Kafka(), "group", bars=handler)
-        await handler.start_offsets({fetched.place}, 0)
+        await handler.recover({fetched.topic_partition}, 0)
         async with agent_of(app, "build_bars") as agent:
             await agent.put(fetched)
 
@@ -111,16 +117,17 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
 
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.workers.desk.worker.KafkaPublisher", Mock())
-    agent = DeskAgent(Kafka())
+    monkeypatch.setattr("quorum.streams.agents.decide_orders.KafkaPublisher", Mock())
+    monkeypatch.setattr("quorum.streams.agents.decide_orders.decide_on", Mock())
+    role = DeskRole(Kafka())
     desks = {n: Mock() for n in range(4)}
-    agent.partitions.update(desks)
+    role.partitions.update(desks)
 
     for assigned, processed in (({0}, 1), ({0, 1, 2}, 2)):  # a record of 1 was on its way
-        agent.on_assigned(assigned)
-        agent.process(processed, [])
-    agent.save()
-    assert [n for n, desk in desks.items() if desk.close.called] == [0, 2]
+        role.on_assigned(assigned)
+        role.handle_fetch(processed, [])
+    role.save()
+    assert [n for n, desk in desks.items() if desk.save_all_snapshots.called] == [0, 2]
 
 
 def test_a_consumer_stops_quietly_after_its_thread_has_ended(caplog: pytest.LogCaptureFixture) -> None:

@@ -12,12 +12,12 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal
@@ -116,11 +116,11 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
         kernel.sleep(1)
         records = [JournalRecord.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
-            desk = DeskAgent(KAFKA)
-            desk.process(PARTITION, share)
+            desk = DeskRole(KAFKA)
+            desk.handle_fetch(PARTITION, share)
             desk.save()
         assert not any(read_trusted(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
-        assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3
+        assert desk.partitions[PARTITION].runners[BOOK.name].seq == 3
         assert "snapshot skipped" not in caplog.text  # the second defence, which would hide a wrong offset
 
     with simulated(broker, {}):

@@ -35,6 +35,8 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
+from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
@@ -45,16 +47,14 @@ from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import partitions_of
-from quorum.streams.workers.desk import book_runner, worker
+from quorum.streams.workers.desk import book_runner, recovery
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import restore
-from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.paper.rebuild import REBUILT
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal, transactional_id
-from quorum.streams.workers.strategy.agent import StrategyAgent
 from tests.support.agents.executor.world import ACCOUNT
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker, Partition, Transaction
@@ -80,16 +80,16 @@ N = partition_of(BOOK.name)
 class FromStart(WorkerService):
     """Reads the journal from its start, as an agent does whose group has lost its offsets."""
 
-    def __init__(self, agent: DeskAgent | StrategyAgent) -> None:
-        self._agent = agent
+    def __init__(self, role: DeskRole | StrategyRole) -> None:
+        self._role = role
 
     def turns(self) -> Turns:
         with Reader(KAFKA, {(JOURNAL, N): 0}) as reader, until_stopped():
             while True:
                 yield 0
                 if records := reader.poll(0.5):
-                    self._agent.process(N, [*map(JournalRecord.of, records)])
-        self._agent.save()
+                    self._role.handle_fetch(N, [*map(JournalRecord.of, records)])
+        self._role.save()
 
 
 class Stage:
@@ -138,7 +138,7 @@ class Stage:
     def deciding(self) -> Iterator[None]:
         registry = Registry(KafkaLog(KAFKA))
         registry.load()
-        agents = FromStart(DeskAgent(KAFKA)), FromStart(StrategyAgent(KAFKA))
+        agents = FromStart(DeskRole(KAFKA)), FromStart(StrategyRole(KAFKA))
         with self.running(registry, Sequencer(KAFKA, N, registry), *agents):
             yield
 
@@ -335,7 +335,7 @@ def test_a_book_that_was_upgraded_goes_on_after_a_restore(monkeypatch: pytest.Mo
             stage.trade(20)
         earlier = events(ORDERS)
         upgraded_at = events(PROGRESS)[-1].seq
-        for module in (book_runner, worker):
+        for module in (book_runner, recovery):
             monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "ab" * 32))
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(6)

@@ -243,7 +243,7 @@ class EmbeddedRunner(WorkerService):
         """Rebuild the state of the sequencer, the desk and the paper account from the log. Call it before `turn`."""
         store = self._store
         if self._strategy:
-            self._strategy.forget()
+            self._strategy.on_abort()
         self._numbering = JournalNumbering()
         self._intake = Intake(())
         self._intake.deployment = self._log.deployment()
@@ -378,7 +378,7 @@ class EmbeddedRunner(WorkerService):
             self._committed_s = time.monotonic()
             records = _records_in(done.written)
             if records and self._strategy:
-                self._strategy.take(JournalBatch(records, end))
+                self._strategy.on_commit(JournalBatch(records, end))
 
         # Inputs leave the inbox only now, so a failed commit loses none.
         self.inbox.remove(done.queued)

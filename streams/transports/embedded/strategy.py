@@ -13,7 +13,7 @@ from quorum.schemas.topics import JOURNAL, STRATEGY_STATES, TARGETS
 from quorum.streams.transports.embedded.log import MAX_SKEW_NS, EmbeddedLog
 from quorum.streams.transports.embedded.store import SqliteStore
 from quorum.streams.workers.strategy.attached import AttachedStrategies
-from quorum.streams.workers.strategy.worker import HostedBook, JournalBatch
+from quorum.streams.workers.strategy.worker import BookStrategy, JournalBatch
 
 
 def strategy_on(event_log: EmbeddedLog, clock: Callable[[], int]) -> AttachedStrategies:
@@ -29,7 +29,7 @@ class _Log:
         self._store = event_log.store
         self._clock = clock
 
-    def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
+    def restore(self, books: Mapping[str, BookStrategy]) -> Mapping[str, int]:
         store = self._store
         name = self._log.book
         if (row := store.last(STRATEGY_STATES)) and books[name].restore(cast("StateSaved", store.event(row))):

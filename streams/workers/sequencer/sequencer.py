@@ -511,7 +511,7 @@ class Sequencer(WorkerService):
         self._journal.write(journaled, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
         if journaled and self._strategies:
-            self._strategies.take(JournalBatch(journaled, self._journal.end))
+            self._strategies.on_commit(JournalBatch(journaled, self._journal.end))
 
         self.entries += len(journaled)
         self.refused += len(self._letters)

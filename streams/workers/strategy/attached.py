@@ -1,9 +1,9 @@
 """Runs strategies beside the writer of their journal, so that a bar and its answer are committed together.
 
-    inputs ─▶ writer ─▶ ask ─▶ answers ─▶ one commit ─▶ take
+    inputs ─▶ writer ─▶ ask ─▶ answers ─▶ one commit ─▶ on_commit
 
-The writer's thread runs only the library's rules, and waits only briefly for a user's code. Whatever must be read from
-the log, as after a start, is left to this part's own thread. Answers that miss their commit go through `targets`.
+The writer's thread runs only the built-in rules, and waits only briefly for a user's code. Whatever must be read from
+the log, as after a start, is left to this service's thread. Answers that miss their commit go through `targets`.
 """
 
 import threading
@@ -19,80 +19,98 @@ WAIT_S = 0.5
 
 
 class AttachedStrategies(WorkerService):
-    """The strategies of a journal whose writer runs in this process. A failure restarts this part, never the writer."""
+    """The strategies of a journal whose writer runs in this process. A failure restarts them, never the writer."""
 
-    def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
-        """`connect` opens the log for one thread, and `clock` returns the time in ns."""
-        self._connect = connect
+    def __init__(self, open_log: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
+        """`open_log` opens the log for one thread, and `clock` returns the time in ns."""
+        self._open_log = open_log
         self._clock = clock
         self._strategies: Strategies | None = None
-        self._working = threading.Semaphore()
-        """Held by the thread that uses the strategies."""
-        self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
+        self._strategies_lock = threading.Semaphore()
+        self._queued_batches = deque[JournalBatch](maxlen=MAX_WAITING)
+        """Committed records that the writer's thread has left to this service's thread."""
         self._wake = threading.Event()
         self._failure: Exception | None = None
-        self._is_outdated = False
+        self._must_restart = False
+        """Whether the strategies may have seen records that were never committed."""
 
     # In the writer's thread
 
     def ask(self, records: Sequence[Event]) -> list[Event]:
         """Show records to the strategies before they are committed, and return the answers that come in time.
 
-        The writer must then either `take` these records, or `forget` them.
+        The writer must then call either `on_commit` with these records, or `on_abort`.
         """
-        return self._call(lambda strategies: strategies.ask(records)) or []
+        return self._call_if_ready(lambda strategies: strategies.ask(records)) or []
 
-    def take(self, batch: JournalBatch) -> None:
-        """Run the strategies on committed records, or else queue these for this part's own thread."""
-        if not self._call(lambda strategies: strategies.take(batch)):
-            self._waiting.append(batch)
+    def on_commit(self, batch: JournalBatch) -> None:
+        """Run the strategies on committed records, or else queue these for this service's thread."""
+        is_processed = self._call_if_ready(lambda strategies: strategies.process_without_reading(batch))
+        if not is_processed:
+            self._queued_batches.append(batch)
             self._wake.set()
 
-    def forget(self) -> None:
-        """Start the strategies again from the log, because they may have seen records that were not committed."""
-        self._is_outdated = True
+    def on_abort(self) -> None:
+        """Have the strategies start again from the log, because they may have seen records that were not committed."""
+        self._must_restart = True
 
-    def _call[T](self, work: Callable[[Strategies], T]) -> T | None:
-        """Return the result of `work`, or None if the strategies are not ready for it."""
-        if self._waiting or not self._working.acquire(blocking=False):
+    def _call_if_ready[T](self, work: Callable[[Strategies], T]) -> T | None:
+        """Call `work` with the strategies and return its result. Return None if they are not ready, or if it fails.
+
+        This runs in the thread of the journal's writer, which must neither wait for the strategies nor fail with them.
+        """
+        # Queued records must be processed first.
+        if self._queued_batches or not self._strategies_lock.acquire(blocking=False):
             return None
         try:
-            if self._strategies and not (self._failure or self._is_outdated):
+            if self._strategies and not (self._failure or self._must_restart):
                 return work(self._strategies)
-        except Exception as error:  # noqa: BLE001 - `turn` raises it
+        except Exception as error:  # noqa: BLE001 - this service's thread raises it
             self._failure = error
             self._wake.set()
         finally:
-            self._working.release()
+            self._strategies_lock.release()
         return None
 
-    # In its own thread
+    # In this service's thread
 
     def turns(self) -> Turns:
-        """Bring strategies up to date until stopped, then save them. Raises what the log raises."""
+        """Process the queued records until the worker stops, and then save the strategies' states.
+
+        It yields between two rounds, which lets the worker stop it. Raises what the strategies or the log raise.
+        """
         with closing(self):
             with until_stopped():
                 while True:
                     yield 0
                     self.turn(WAIT_S)
-            with self._working:
-                if self._strategies and not self._failure:
+
+            with self._strategies_lock:
+                if self._strategies and not self._failure:  # after a failure, the states may be half changed
                     self._strategies.save()
 
     def turn(self, wait_s: float = 0.0) -> None:
-        """Wait up to `wait_s` for records that the writer's thread has left, and run the strategies on them."""
+        """Wait up to `wait_s` for records that the writer's thread has queued, and run the strategies on them.
+
+        Raises what the strategies raise, here or earlier in the writer's thread.
+        """
         self._wake.wait(wait_s)
         self._wake.clear()
-        if not (self._waiting or self._failure):
+        if not (self._queued_batches or self._failure):
             return
-        with self._working:
+
+        with self._strategies_lock:
             if self._failure:
                 raise self._failure
-            batches = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            if self._is_outdated:
-                self._is_outdated = False
-                self._discard()
-            self._strategies = self._strategies or Strategies(self._connect, self._clock)
+            batches = [self._queued_batches.popleft() for _ in range(len(self._queued_batches))]
+
+            # Strategies that have seen records of an aborted commit start again from their snapshots.
+            if self._must_restart:
+                self._must_restart = False
+                self._close_strategies()
+            if self._strategies is None:
+                self._strategies = Strategies(self._open_log, self._clock)
+
             try:
                 self._strategies.process(batches)
             except Exception as error:
@@ -100,12 +118,12 @@ class AttachedStrategies(WorkerService):
                 raise
 
     def close(self) -> None:
-        """End the strategies' processes. The next turn starts them again."""
-        with self._working:
-            self._discard()
+        """End the strategies' processes. The next records start them again."""
+        with self._strategies_lock:
+            self._close_strategies()
             self._failure = None
 
-    def _discard(self) -> None:
+    def _close_strategies(self) -> None:
         if self._strategies:
             self._strategies.close()
         self._strategies = None

@@ -43,32 +43,35 @@ class ProcessLostError(QuorumError):
 
 
 class _Reply(msgspec.Struct):
+    """The child's reply to a call: its encoded results, and the attributes of its `StrategyRunner` afterwards."""
+
     values: list[bytes]
     seq: int
     is_loaded: bool
     has_ended: bool
 
 
-class FollowerProcess:
+class StrategyProcess:
     """Runs a book's strategy (a `StrategyRunner`) in a child process, and forwards calls to it.
 
     A call raises ProcessLostError if the process fails. After that, only `close` may be called.
     """
 
-    def __init__(self, name: str, banned: Mapping[str, str]) -> None:
-        """Start the child. `banned` has the reasons for which it must not run some `code`."""
-        self._name = name
+    def __init__(self, book: str, ban_reasons: Mapping[str, str]) -> None:
+        """Start the child. `ban_reasons` says, by the digests of its files, which code it must not load and why."""
+        self._book = book
         self.seq = 0
         self.is_loaded = False
         self.has_ended = False
-        self.code = ""
-        """Digests of the files that it has last begun to run."""
+        self.code_digests = ""
+        """The digests of the user's files that the child has last begun to load; empty before the first."""
+
         environment = environment_for_own_code()
         self._process = ChildProcess(
-            name, _serve, name, banned, environment=environment, shares_import_path=True, output=subprocess.PIPE
+            book, _serve, book, ban_reasons, environment=environment, shares_import_path=True, output=subprocess.PIPE
         )
-        threading.Thread(target=_log_output, args=(name, self._process.output), daemon=True).start()
-        log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
+        threading.Thread(target=_log_output, args=(book, self._process.output), daemon=True).start()
+        log.info("strategy process started", extra={"book": book, "pid": self._process.pid})
 
     def feed(self, records: Iterable[Event]) -> None:
         """Pass journal records to the strategy in the child process."""
@@ -79,12 +82,15 @@ class FollowerProcess:
         return self.respond((), now)
 
     def respond(self, records: Iterable[Event], now: int) -> list[Event]:
-        """Do `feed` and `answers` in one round trip."""
+        """Pass journal records to the strategy and return its answers, dated `now`, in one round trip."""
+        # The child runs a user's code, so its answers are limited and validated like any other input.
         try:
-            answers = [*map(decode, self._call("respond", b"%d" % now, *map(encode, records))[:MAX_ANSWERS])]
+            encoded_answers = self._call("respond", b"%d" % now, *map(encode, records))
+            answers = [*map(decode, encoded_answers[:MAX_ANSWERS])]
         except RefusedError as error:
             raise ProcessLostError(f"has sent an invalid answer: {error}") from None
-        if not all(isinstance(each, Answer) and each.book == self._name for each in answers):
+
+        if not all(isinstance(answer, Answer) and answer.book == self._book for answer in answers):
             raise ProcessLostError("has sent an event that is not an answer for its book")
         return answers
 
@@ -92,9 +98,9 @@ class FollowerProcess:
         """Return the strategy's serialized state; empty if there is none to save."""
         return b"".join(self._call("snapshot"))
 
-    def restore(self, data: bytes) -> bool:
+    def restore(self, snapshot: bytes) -> bool:
         """Restore the strategy's state from a snapshot, and return whether that succeeded."""
-        self._call("restore", data)
+        self._call("restore", snapshot)
         return self.seq > 0
 
     def kill(self) -> None:
@@ -105,65 +111,75 @@ class FollowerProcess:
         """End the child, and free what it has used."""
         self._process.close()
 
-    def _call(self, method: str, *values: bytes) -> list[bytes]:
-        """Call a method of the follower in the child process, and return its results. Raises ProcessLostError."""
-        self._process.send((method, values))
-        waited_s = 0.0  # counted, because time also passes while both processes are suspended
+    def _call(self, method: str, *arguments: bytes) -> list[bytes]:
+        """Call a method of the strategy's runner in the child process, and return its encoded results.
+
+        Raises ProcessLostError if the child has exited, or does not reply within `HUNG_S`.
+        """
+        self._process.send((method, arguments))
+        waited_s = 0.0  # counted and not read from a clock, which also runs while both processes are suspended
         while waited_s < HUNG_S:
             if not self._process.poll(POLL_S):
-                waited_s += POLL_S if self.code else 0.0  # only a user's code can count as hung
+                if self.code_digests:  # only a user's code can count as hung
+                    waited_s += POLL_S
                 continue
+
             try:
                 message: _Reply | str = self._process.receive(_Reply | str)
             except EOFError:
                 raise ProcessLostError("has crashed or was killed; see the worker's log") from None
 
-            if isinstance(message, _Reply):
-                self.seq = message.seq
-                self.is_loaded = message.is_loaded
-                self.has_ended = message.has_ended
-                return message.values
-            self.code = message  # before its reply, the child sends the digests of any code that it is about to load
+            # Before its reply, the child sends the digests of any code that it is about to load.
+            if isinstance(message, str):
+                self.code_digests = message
+                continue
+
+            self.seq = message.seq
+            self.is_loaded = message.is_loaded
+            self.has_ended = message.has_ended
+            return message.values
         raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
 
 
 def _log_output(book: str, output: IO[bytes]) -> None:
-    """Log what the child prints. Beyond the limit it is dropped, slowly enough to cost the worker nothing."""
-    lines = 0
-    until_s = 0.0
+    """Log what a book's strategy process prints, up to `MAX_LINES_PER_MINUTE`, until the process ends."""
+    line_count = 0
+    minute_ends_s = 0.0
     with output:
         while line := output.readline(MAX_LINE_BYTES):
-            if time.monotonic() >= until_s:
-                lines = 0
-                until_s = time.monotonic() + 60
-            lines += 1
-            if lines <= MAX_LINES_PER_MINUTE:
+            if time.monotonic() >= minute_ends_s:
+                line_count = 0
+                minute_ends_s = time.monotonic() + 60
+            line_count += 1
+
+            if line_count <= MAX_LINES_PER_MINUTE:
                 log.info("%s", line.decode(errors="replace").rstrip(), extra={"book": book})
-            elif lines % MAX_LINES_PER_MINUTE == 1:
-                time.sleep(0.01)
+            elif line_count % MAX_LINES_PER_MINUTE == 1:
+                time.sleep(0.01)  # the rest is dropped, slowly enough that endless output costs the worker nothing
 
 
-def _serve(pipe: Connection, name: str, banned: Mapping[str, str]) -> NoReturn:
-    """Answer the parent's calls until it is gone."""
-    for number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
-        signal(number, SIG_IGN)
+def _serve(pipe: Connection, name: str, ban_reasons: Mapping[str, str]) -> NoReturn:
+    """Run the strategy of the book `name` in the child process, and answer the parent's calls until it is gone."""
+    for signal_number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
+        signal(signal_number, SIG_IGN)
 
-    def objection(book: Book) -> str:
-        """Tell the parent which code is about to be loaded, and return why it is banned, if it is."""
-        code = " ".join(each.sha256 for each in book.hosted_code)
-        reply(pipe, code)
-        return banned.get(code, "")
+    def announce_and_check_ban(book: Book) -> str:
+        """Tell the parent which code is about to be loaded. Return why it is banned, or "" if it is not."""
+        code_digests = " ".join(code.sha256 for code in book.hosted_code)
+        reply(pipe, code_digests)
+        return ban_reasons.get(code_digests, "")
 
-    follower = StrategyRunner(name, objection=objection)
+    runner = StrategyRunner(name, objection=announce_and_check_ban)
     while True:
-        found: list[bytes] = []
+        results: list[bytes] = []
         match pipe.recv():
-            case "feed", lines:
-                follower.feed(map(decode_trusted, lines))
-            case "respond", [now, *lines]:
-                found += map(encode, follower.respond(map(decode_trusted, lines), int(now)))
+            case "feed", encoded_records:
+                runner.feed(map(decode_trusted, encoded_records))
+            case "respond", [now, *encoded_records]:
+                answers = runner.respond(map(decode_trusted, encoded_records), int(now))
+                results += map(encode, answers)
             case "snapshot", _:
-                found.append(follower.snapshot())
-            case "restore", [data]:
-                follower.restore(data)
-        reply(pipe, _Reply(found, follower.seq, follower.is_loaded, follower.has_ended))
+                results.append(runner.snapshot())
+            case "restore", [snapshot]:
+                runner.restore(snapshot)
+        reply(pipe, _Reply(results, runner.seq, runner.is_loaded, runner.has_ended))

@@ -1,18 +1,18 @@
 """Runs the strategies of the books in one journal, on Kafka or in an embedded log.
 
-A book's position shows whether a record is its next one. If not, its follower starts from its saved state, reads to the
-journal's end, and answers only then. The library's rules run in the caller's thread. A book with a user's code gets a
+A book's `seq` shows whether a record is its next one. If not, its strategy starts from its saved state, reads to the
+journal's end, and answers only then. The built-in rules run in the caller's thread. A book with a user's code gets a
 process, and a thread that waits for it.
 
-A writer in this process may `ask` before its commit. A strategy that has seen uncommitted records is ahead of the log,
-and neither publishes nor saves anything until they are committed.
+A writer of the journal in this process may `ask` before its commit. A strategy that has seen uncommitted records is
+*ahead* of the log, and neither publishes nor saves anything until they are committed.
 """
 
 import threading
 import time
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from logging import getLogger
 from typing import NamedTuple, Protocol
@@ -26,7 +26,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.isolation import has_own_code
 from quorum.streams.pace import BEHIND_NS, TICK_NS
-from quorum.streams.workers.strategy.process import FollowerProcess, ProcessLostError
+from quorum.streams.workers.strategy.process import ProcessLostError, StrategyProcess
 
 SAVE_EVERY_NS = 60 * NS_PER_S
 SAVED_BYTES_A_ROUND = 200_000
@@ -35,223 +35,263 @@ MAX_WAITING = 200
 """Batches kept for a process that is busy. It reads older ones from the log."""
 RETRY_S = 1.0
 END_S = 3.0
+"""Seconds that the strategies' processes get to save their states before they are killed."""
 ASK_S = 0.05
 """Seconds for which a commit waits for a user's code. All books of the journal partition wait with it."""
 log = getLogger("quorum.strategy")
 
 
 class JournalBatch(NamedTuple):
-    """Journal records, and the position in the log from which to read on."""
+    """Journal records, and the offset in the log from which to read on."""
 
     records: Sequence[Event]
-    end: int
+    next_offset: int
 
 
 class StrategyLog(Protocol):
     """The interface by which strategies read the journal, publish targets and save snapshots. It is not thread-safe."""
 
-    def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
-        """Offer each book its saved states, newest first. Return the positions from which to read on."""
+    def restore(self, strategies: Mapping[str, BookStrategy], /) -> Mapping[str, int]:
+        """Offer each book's strategy its saved states, newest first. Return the offsets to read on from, by book."""
 
-    def read(self, start: int) -> Iterable[JournalBatch]:
-        """Yield the journal from a position to its present end."""
+    def read(self, start: int, /) -> Iterable[JournalBatch]:
+        """Yield the journal from the offset `start` to its present end."""
 
-    def publish(self, answers: Sequence[Event]) -> None:
+    def publish(self, answers: Sequence[Event], /) -> None:
         """Write to `targets`. Answers that get lost are published again."""
 
-    def copy(self, answers: Sequence[Event]) -> None:
+    def copy(self, answers: Sequence[Event], /) -> None:
         """Show the readers of `targets` answers that are in the journal already."""
 
-    def save(self, saved: StateSaved, position: int) -> None:
-        """Store a state."""
+    def save(self, saved: StateSaved, offset: int, /) -> None:
+        """Store a state, with the journal offset to resume from."""
 
     def close(self) -> None:
         """Finish writing."""
 
 
-class HostedBook:
-    """One book's running strategy, and the position in the log up to which it has read."""
+class BookStrategy:
+    """One book's running strategy, and how far it has read the committed journal."""
 
-    def __init__(self, name: str, follower: StrategyRunner | FollowerProcess) -> None:
+    def __init__(self, name: str, runner: StrategyRunner | StrategyProcess) -> None:
+        """`name` is the book's."""
         self.name = name
-        self.follower = follower
-        self.position = 0
+        self.runner = runner
+        self.committed_seq = 0
+        """The last committed record that the strategy has received."""
         self.now = 0
-        self.save_at = 0
-        self.seq = 0
-        """Number of the last committed record that the strategy has received."""
+        """The time of that record."""
+        self.next_offset = 0
+        """The offset in the log after that record."""
+        self.next_save_at = 0
         self._answered_seq = -1
-        self._early: list[Event] = []
+        """The last record after which the runner was asked for its answers."""
+        self._uncommitted_answers: list[Event] = []
         """The answers to `ask` that no commit has contained."""
-        self.journaled: list[Event] = []
+        self.journaled_answers: list[Event] = []
         """The answers to `ask` that a commit has contained, until they are copied to `targets`."""
 
     @property
     def is_ahead(self) -> bool:
         """Whether the strategy has seen records that are not committed."""
-        return self.follower.seq > self.seq
+        return self.runner.seq > self.committed_seq
 
     def restore(self, saved: StateSaved) -> bool:
-        """Continue from a state. Return False and change nothing if it is damaged or not ours."""
+        """Continue from a saved state. Return False and change nothing if it is damaged or of another book."""
         try:
             snapshot = zlib.decompress(saved.state)
         except zlib.error:
             return False
 
-        is_restored = saved.book == self.name and self.follower.restore(snapshot)
+        is_restored = saved.book == self.name and self.runner.restore(snapshot)
         if is_restored:
             self.now = saved.observed_at
-            self.seq = self.follower.seq
+            self.committed_seq = self.runner.seq
         return is_restored
 
-    def is_continued_by(self, records: Sequence[Event]) -> bool:
-        """Return whether no records are missing before these."""
-        return records[0].seq <= self.follower.seq + 1
+    def has_gap_before(self, records: Sequence[Event]) -> bool:
+        """Return whether journal records are missing between those that the strategy has seen and these."""
+        return records[0].seq > self.runner.seq + 1
 
     def ask(self, records: Sequence[Event], now: int) -> list[Event]:
         """Pass records to the strategy before their commit, and return its answers, which are dated `now`."""
-        answers = self.follower.respond(self._unseen(records), now)
-        self._answered_seq = self.follower.seq
-        self._early += answers
+        answers = self.runner.respond(self._new_to_runner(records), now)
+        self._answered_seq = self.runner.seq
+        self._uncommitted_answers += answers
         return answers
 
     def feed(self, batch: JournalBatch) -> bool:
         """Pass committed records to the strategy. Return False, and pass none, if earlier records are missing."""
-        if not self.is_continued_by(batch.records):
+        if self.has_gap_before(batch.records):
             return False
 
-        last = batch.records[-1]
-        if last.seq > self.seq:
-            if unseen := self._unseen(batch.records):
-                self.follower.feed(unseen)
-            self.seq = last.seq
-            self.position = batch.end
-            self.now = last.observed_at
+        last_record = batch.records[-1]
+        if last_record.seq > self.committed_seq:
+            # The strategy may have seen some of the records before their commit.
+            new_records = self._new_to_runner(batch.records)
+            if new_records:
+                self.runner.feed(new_records)
+            self.committed_seq = last_record.seq
+            self.next_offset = batch.next_offset
+            self.now = last_record.observed_at
 
-        # An early answer that is in this commit need not be published.
-        if self._early:
-            committed = {record.id for record in batch.records}
-            self.journaled += [answer for answer in self._early if answer.id in committed]
-            self._early = [answer for answer in self._early if answer.id not in committed]
+        # An answer that was committed together with its bar need not go through `targets` to reach the journal.
+        if self._uncommitted_answers:
+            committed_ids = {record.id for record in batch.records}
+            answers = self._uncommitted_answers
+            self.journaled_answers += [answer for answer in answers if answer.id in committed_ids]
+            self._uncommitted_answers = [answer for answer in answers if answer.id not in committed_ids]
         return True
 
-    def _unseen(self, records: Sequence[Event]) -> list[Event]:
-        seq = self.follower.seq
-        return [record for record in records if record.seq > seq]
+    def _new_to_runner(self, records: Sequence[Event]) -> list[Event]:
+        last_seq = self.runner.seq
+        return [record for record in records if record.seq > last_seq]
 
-    def answers(self, now: int) -> list[Event]:
-        """Return what to publish: the answers that have missed their commit, and new ones, which are dated `now`."""
-        answers = self._early
-        self._early = []
-        if self._answered_seq != self.follower.seq:
-            self._answered_seq = self.follower.seq
-            answers += self.follower.answers(now)
+    def pop_answers(self, now: int) -> list[Event]:
+        """Return, once, what to publish: the answers that have missed their commit, and new ones, dated `now`."""
+        answers = self._uncommitted_answers
+        self._uncommitted_answers = []
+
+        has_new_records = self._answered_seq != self.runner.seq
+        if has_new_records:
+            self._answered_seq = self.runner.seq
+            answers += self.runner.answers(now)
         return answers
 
-    def is_retried_by(self, batches: Iterable[JournalBatch]) -> bool:
+    def should_retry_loading(self, batches: Iterable[JournalBatch]) -> bool:
         """Return whether these records call for another attempt to load code that could not be loaded.
 
         That is the case if an operator resumes the book without changing its settings, as after trusting its file.
         """
-        if self.follower.is_loaded:
+        if self.runner.is_loaded:
             return False
-        kinds = {type(record) for batch in batches for record in batch.records if record.seq > self.seq}
-        return BookResumed in kinds and BookChangeRequested not in kinds
 
-    def save(self, to: StrategyLog, now: int) -> None:
-        """Save the state, if there is one."""
-        self.save_at = now + SAVE_EVERY_NS
-        if snapshot := self.follower.snapshot():
-            state = zlib.compress(snapshot, 1)
-            name = self.name
-            seq = self.follower.seq
-            fields = {"seq": seq, "state": state, "state_sha256": sha256(state).hexdigest()}
-            saved = derived_event(StrategySaved, name, "strategy-state", seq, book=name, at=self.now, **fields)
-            to.save(saved, self.position)
-            self.save_at += len(saved.state) // SAVED_BYTES_A_ROUND * SAVE_EVERY_NS
+        records = (record for batch in batches for record in batch.records)
+        new_types = {type(record) for record in records if record.seq > self.committed_seq}
+        return BookResumed in new_types and BookChangeRequested not in new_types
+
+    def save(self, strategy_log: StrategyLog, now: int) -> None:
+        """Save the strategy's state, if it has one, and schedule the next save."""
+        self.next_save_at = now + SAVE_EVERY_NS
+        snapshot = self.runner.snapshot()
+        if not snapshot:
+            return
+
+        state = zlib.compress(snapshot, level=1)
+        book = self.name
+        seq = self.runner.seq
+        fields = {"seq": seq, "state": state, "state_sha256": sha256(state).hexdigest()}
+        saved = derived_event(StrategySaved, book, "strategy-state", seq, book=book, at=self.now, **fields)
+        strategy_log.save(saved, self.next_offset)
+
+        # A large state is saved less often, which limits the bytes that a book writes in a day.
+        self.next_save_at += len(saved.state) // SAVED_BYTES_A_ROUND * SAVE_EVERY_NS
 
 
-class Followers:
-    """Feeds new journal records to the strategies of some books, and publishes their answers."""
+class StrategyGroup:
+    """The strategies that one thread runs. It feeds them the journal, and publishes their answers.
+
+    Books are identified by their names.
+    """
 
     def __init__(
         self,
         strategy_log: StrategyLog,
         clock: Callable[[], int],
-        start: Callable[[str], StrategyRunner | FollowerProcess],
+        make_runner: Callable[[str], StrategyRunner | StrategyProcess],
     ) -> None:
-        """`start` returns a new follower for a book."""
+        """`make_runner` returns a new runner for a book."""
         self._log = strategy_log
         self._clock = clock
-        self._start = start
-        self.books: dict[str, HostedBook] = {}
-        self.dropped: set[str] = set()
+        self._make_runner = make_runner
+        self.strategies: dict[str, BookStrategy] = {}
+        self.dropped_books: set[str] = set()
         """The books that have ended, or that run elsewhere."""
 
-    def drop(self, name: str) -> None:
-        """Stop running the strategy of the book `name`."""
-        self.books.pop(name, None)
-        self.dropped.add(name)
+    def drop(self, book: str) -> None:
+        """Stop running a book's strategy."""
+        self.strategies.pop(book, None)
+        self.dropped_books.add(book)
 
-    def ask(self, name: str, records: Sequence[Event]) -> list[Event]:
+    def ask(self, book: str, records: Sequence[Event]) -> list[Event]:
         """Return the answers of a book's strategy to uncommitted records; none unless it is up to date and loaded."""
-        book = self.books.get(name)
-        if not (book and book.follower.is_loaded and book.is_continued_by(records)):
+        strategy = self.strategies.get(book)
+        if strategy is None or not strategy.runner.is_loaded or strategy.has_gap_before(records):
             return []
-        answers = book.ask(records, self._answer_time())
-        return [] if name in self.dropped else answers  # new settings may have moved it to a process
 
-    def needs_log(self, name: str, batch: JournalBatch) -> bool:
-        """Return whether `process` would have to read from the log for this batch."""
-        book = self.books.get(name)
-        if book is None:
-            return name not in self.dropped
-        return not book.is_continued_by(batch.records) or batch.records[-1].observed_at < self._clock() - BEHIND_NS
+        answers = strategy.ask(records, self._answer_time())
+        # New settings among the records may have moved the book to a process, which then answers for it.
+        return [] if book in self.dropped_books else answers
+
+    def must_read_log(self, book: str, batch: JournalBatch) -> bool:
+        """Return whether `feed` would have to read from the log for this batch of a book's records."""
+        strategy = self.strategies.get(book)
+        if strategy is None:  # it would be restored first
+            return book not in self.dropped_books
+        if strategy.has_gap_before(batch.records):
+            return True
+        # After old records, the strategy reads to the journal's end before it answers.
+        return batch.records[-1].observed_at < self._clock() - BEHIND_NS
 
     def process(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> None:
-        """Pass each (book name, batch) to that book's strategy, and publish the answers.
+        """Pass each batch to the strategy of the book that it names, and publish the answers; see `feed`."""
+        self.publish_and_save(self.feed(batches, starting))
 
-        Books in `starting` are restored and brought up to date even if they have no batch.
+    def feed(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> list[BookStrategy]:
+        """Pass each batch to the strategy of the book that it names. Return the strategies that may have answers.
+
+        The books in `starting` are restored and brought up to date even if they have no batch.
         """
-        # A book is lost if it is not running yet, or if records are missing before its batch.
+        # A book must recover if it is not running yet, or if records are missing before its batch.
         advanced = set[str]()
-        lost = set(starting)
-        for name, batch in batches:
-            book = self.books.get(name)
-            if book is None:
-                lost.add(name)
-            elif batch.records[-1].seq > book.seq:
-                if book.feed(batch):
-                    advanced.add(name)
+        recovering = set(starting)
+        for book, batch in batches:
+            strategy = self.strategies.get(book)
+            if strategy is None:
+                recovering.add(book)
+            elif batch.records[-1].seq > strategy.committed_seq:
+                if strategy.feed(batch):
+                    advanced.add(book)
                 else:
-                    lost.add(name)
+                    recovering.add(book)
+        self._restore(recovering - {*self.strategies, *self.dropped_books})
 
-        unstarted = sorted(lost - {*self.books, *self.dropped})  # a set's order would differ between processes
-        new = {name: HostedBook(name, self._start(name)) for name in unstarted}
-        self.books |= new
-        if new:
-            for name, position in self._log.restore(new).items():
-                new[name].position = position
+        # A book that recovers or is far behind reads to the journal's end first, so that its answer is not stale.
+        stale_before = self._clock() - BEHIND_NS
+        far_behind = {strategy.name for strategy in self._running(advanced) if strategy.now < stale_before}
+        self._catch_up(recovering | far_behind)
+        return self._running(advanced | recovering)
 
-        # A book that is lost or far behind reads to the journal's end first, so that its answer is not stale.
-        old = self._clock() - BEHIND_NS
-        self._catch_up(lost | {book.name for book in self._among(advanced) if book.now < old})
-        self._answer(self._among(advanced | lost))
+    def _restore(self, books: set[str]) -> None:
+        """Start the strategies of these books, from their newest snapshots if they have any."""
+        # They are sorted, because a set's order would differ between processes.
+        started = {book: BookStrategy(book, self._make_runner(book)) for book in sorted(books)}
+        self.strategies |= started
+        if started:
+            for book, offset in self._log.restore(started).items():
+                started[book].next_offset = offset
 
-    def _among(self, names: set[str]) -> list[HostedBook]:
-        """Return the running books that have these names, in alphabetical order."""
-        return [self.books[name] for name in sorted(names & self.books.keys())]
+    def _running(self, books: set[str]) -> list[BookStrategy]:
+        """Return the strategies that are running for these books, ordered by the books' names."""
+        return [self.strategies[book] for book in sorted(books & self.strategies.keys())]
 
-    def _catch_up(self, names: set[str]) -> None:
-        """Feed these books the journal from their positions to its end. Drop a book whose records have a gap."""
-        if not (behind := self._among(names)):
+    def _catch_up(self, books: set[str]) -> None:
+        """Feed these books' strategies the rest of the journal. Drop a book whose records have a gap even there."""
+        behind = self._running(books)
+        if not behind:
             return
-        for name, batch in by_book(self._log.read(min(book.position for book in behind))):
-            book = self.books.get(name) if name in names else None
-            if book and not book.follower.has_ended and not book.feed(batch):
-                log.critical("strategy stopped: journal records are missing", extra={"book": name})
-                self.drop(name)
-            if names <= self.dropped:
+
+        start_offset = min(strategy.next_offset for strategy in behind)
+        for book, batch in split_by_book(self._log.read(start_offset)):
+            strategy = self.strategies.get(book) if book in books else None
+            if strategy and not strategy.runner.has_ended:
+                is_fed = strategy.feed(batch)
+                if not is_fed:
+                    log.critical("strategy stopped: journal records are missing", extra={"book": book})
+                    self.drop(book)
+
+            # Feeding may also move a book to a process. Once all are gone, nobody needs the rest of the journal.
+            if books <= self.dropped_books:
                 return
 
     def _answer_time(self) -> int:
@@ -261,27 +301,31 @@ class Followers:
         """
         return self._clock() - TICK_NS
 
-    def _answer(self, books: Sequence[HostedBook]) -> None:
-        """Publish these books' answers, save one snapshot that is due, and drop the books that have ended."""
-        books = [book for book in books if not book.is_ahead]
-        self._log.publish([answer for book in books for answer in book.answers(self._answer_time())])
-        for book in books:
-            self._log.copy(book.journaled)
-            book.journaled = []
+    def publish_and_save(self, strategies: Sequence[BookStrategy]) -> None:
+        """Publish these strategies' answers, save one snapshot that is due, and drop the books that have ended."""
+        # A strategy that has seen uncommitted records waits, because their commit may still fail.
+        ready = [strategy for strategy in strategies if not strategy.is_ahead]
+        self._log.publish([answer for strategy in ready for answer in strategy.pop_answers(self._answer_time())])
+        for strategy in ready:
+            self._log.copy(strategy.journaled_answers)
+            strategy.journaled_answers = []
 
+        # Only one snapshot is saved at a time, because the other books wait meanwhile.
         now = self._clock()
-        due = (book for book in books if now >= book.save_at and book.follower.is_loaded)
-        if unsaved := next(due, None):  # one at a time, because the other books wait meanwhile
-            unsaved.save(self._log, now)
-        for book in books:
-            if book.follower.has_ended:
-                self.drop(book.name)
+        for strategy in ready:
+            if now >= strategy.next_save_at and strategy.runner.is_loaded:
+                strategy.save(self._log, now)
+                break
+
+        for strategy in ready:
+            if strategy.runner.has_ended:
+                self.drop(strategy.name)
 
     def close(self) -> None:
-        """Save all states."""
-        for book in self.books.values():
-            if not book.is_ahead:
-                book.save(self._log, self._clock())
+        """Save the state of every strategy that reflects only committed records, and finish writing."""
+        for strategy in self.strategies.values():
+            if not strategy.is_ahead:
+                strategy.save(self._log, self._clock())
         self._log.close()
 
 
@@ -294,44 +338,52 @@ class StrategyRequest:
         self.done = threading.Event()
 
 
-class IsolatedBook:
-    """Feeds the process of one book, and replaces it if it is lost.
+class IsolatedStrategy:
+    """Runs one book's strategy in a child process: a thread feeds the process, and replaces it if it is lost.
 
     Code that hangs, or crashes twice at the same record, would do so at every attempt. It is banned until the book is
     resumed, so the next process reports the failure, and can reach a corrected file further on in the journal.
     """
 
-    def __init__(self, book: str, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
-        self._name = f"strategy of {book}"
-        self.thread = threading.Thread(target=self._run, name=self._name, daemon=True)
+    def __init__(self, book: str, open_log: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
+        """Prepare the `thread`, which the caller starts. `open_log` opens the log for each new process."""
+        self._thread_name = f"strategy of {book}"
+        self.thread = threading.Thread(target=self._run, name=self._thread_name, daemon=True)
         self._book = book
-        self._connect = connect
+        self._open_log = open_log
         self._clock = clock
-        self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
-        self._question: StrategyRequest | None = None
+        self._process: StrategyProcess | None = None
+
+        self._queued_batches = deque[JournalBatch](maxlen=MAX_WAITING)
+        self._request: StrategyRequest | None = None
         """The request that the process has yet to answer."""
         self._is_up_to_date = False
         self._wake = threading.Event()
         self._stopping = threading.Event()
-        self._banned: dict[str, str] = {}
-        self._crashed_at = -1
+
+        self._ban_reasons: dict[str, str] = {}
+        """Why code must not be loaded again, by the digests of its files."""
+        self._last_crash_seq = -1
+        """The last journal record that the previous process had completed when it was lost."""
         self._warnings: list[Event] = []
         """Warnings about lost processes, which are published when the next one starts."""
-        self._process: FollowerProcess | None = None
 
-    def add(self, batch: JournalBatch) -> None:
-        """Hand over records without waiting."""
-        self._waiting.append(batch)
+    def enqueue(self, batch: JournalBatch) -> None:
+        """Hand over committed records without waiting."""
+        self._queued_batches.append(batch)
         self._wake.set()
 
     def ask(self, records: Sequence[Event]) -> StrategyRequest | None:
-        """Hand over uncommitted records without waiting. Return None if the process is starting, or behind."""
-        if self._question or not self._is_up_to_date:
+        """Hand over uncommitted records without waiting, and return the request that will receive the answers.
+
+        Return None if the process is still starting, or has not answered the previous request.
+        """
+        if self._request or not self._is_up_to_date:
             return None
-        question = StrategyRequest(records)
-        self._question = question
+        request = StrategyRequest(records)
+        self._request = request
         self._wake.set()
-        return question
+        return request
 
     def stop(self) -> None:
         """Ask the book's strategy process to save its state and exit. Does not wait."""
@@ -349,141 +401,164 @@ class IsolatedBook:
             try:
                 self._run_process()
             except Exception as error:  # noqa: BLE001 - a new process starts from the log, whatever has failed
-                log.warning("restarting after a failure", extra={"part": self._name, "error": str(error)})
+                log.warning("restarting after a failure", extra={"part": self._thread_name, "error": str(error)})
                 self._stopping.wait(RETRY_S)
 
     def _run_process(self) -> None:
-        """Start a process and feed it. If it is lost, ban its code or queue a warning, and raise ProcessLostError."""
-        process = FollowerProcess(self._book, self._banned)
+        """Start a process for the strategy, and feed it until it must stop. Raises ProcessLostError if it is lost."""
+        process = StrategyProcess(self._book, self._ban_reasons)
         self._process = process
         try:
-            strategy_log = self._connect()
+            strategy_log = self._open_log()
             strategy_log.publish(self._warnings)
             self._warnings = []
-            self._follow(Followers(strategy_log, self._clock, lambda _: process))
+            self._feed_until_stopped(StrategyGroup(strategy_log, self._clock, lambda _: process))
         except ProcessLostError as error:
-            if process.code and (error.has_hung or process.seq == self._crashed_at):
-                self._banned[process.code] = str(error)
-            elif process.seq != self._crashed_at:
+            # A user's code that hangs, or crashes twice at the same record, would do so at every attempt.
+            is_repeated_crash = process.seq == self._last_crash_seq
+            if process.code_digests and (error.has_hung or is_repeated_crash):
+                self._ban_reasons[process.code_digests] = str(error)
+            elif not is_repeated_crash:
                 self._warnings.append(self._restart_warning(error))
-            self._crashed_at = process.seq
+            self._last_crash_seq = process.seq
             raise
         finally:
             self._is_up_to_date = False
-            self._question = None
+            self._request = None
             process.close()
 
     def _restart_warning(self, error: ProcessLostError) -> StrategyWarned:
         """Build the warning that tells the operator why the strategy's process was restarted."""
-        at = self._clock() - TICK_NS
+        at = self._clock() - TICK_NS  # slightly in the past like any answer, so that it makes no bar late
         text = f"the strategy was restarted, and continues from its saved state: {error}"[:MAX_NOTE_CHARS]
-        name = f"{HOST_PREFIX}{self._book}/restarted/{at}"
-        return StrategyWarned(id=name, key=self._book, book=self._book, occurred_at=at, observed_at=at, text=text)
+        event_id = f"{HOST_PREFIX}{self._book}/restarted/{at}"
+        return StrategyWarned(id=event_id, key=self._book, book=self._book, occurred_at=at, observed_at=at, text=text)
 
-    def _follow(self, followers: Followers) -> None:
-        """Bring the process up to date, and then pass it batches and questions as they come, until it must stop.
+    def _feed_until_stopped(self, group: StrategyGroup) -> None:
+        """Bring the process up to date, and then pass it batches and requests as they come, until it must stop.
 
-        This returns early if a resume calls for a new process, which tries to load the code again.
+        `group` runs only this book. This returns early if a resume calls for a new process to load the code again.
         """
-        followers.process((), starting=[self._book])
+        group.process((), starting=[self._book])
         self._is_up_to_date = True
-        while not followers.dropped:
-            is_last = self._stopping.is_set()
+
+        while not group.dropped_books:
+            is_last_round = self._stopping.is_set()  # read first, so that all batches before the stop are processed
             self._wake.clear()
 
-            # The question is read first, so that all batches from before it are processed before it.
-            question = self._question
-            batches = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            if followers.books[self._book].is_retried_by(batches):
-                self._banned.clear()
+            # The request is read before the queue, so that all batches from before it are processed before it.
+            request = self._request
+            batches = [self._queued_batches.popleft() for _ in range(len(self._queued_batches))]
+            if group.strategies[self._book].should_retry_loading(batches):
+                self._ban_reasons.clear()
                 return
-            followers.process((self._book, batch) for batch in batches)
-            if question:
-                question.answers = followers.ask(self._book, question.records)
-                self._question = None
-                question.done.set()
+            group.process((self._book, batch) for batch in batches)
 
-            if is_last:
+            if request:
+                request.answers = group.ask(self._book, request.records)
+                self._request = None
+                request.done.set()
+
+            if is_last_round:
                 break
             self._wake.wait(1.0)
+
+        # The book has ended or the worker stops, so no further process starts.
         self._stopping.set()
-        followers.close()
+        group.close()
 
 
 class Strategies:
-    """The strategies of one journal partition, or of an embedded log."""
+    """All strategies of one journal partition, or of an embedded log."""
 
-    def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
-        """`connect` opens the log for one thread, and `clock` returns the time in ns."""
-        self._connect = connect
+    def __init__(self, open_log: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
+        """`open_log` opens the log for one thread, and `clock` returns the time in ns."""
+        self._open_log = open_log
         self._clock = clock
-        self._followers = Followers(connect(), clock, lambda name: StrategyRunner(name, objection=self._isolate))
-        self._isolated: dict[str, IsolatedBook] = {}
+        self.built_in = StrategyGroup(open_log(), clock, lambda book: StrategyRunner(book, objection=self._isolate))
+        """The strategies that run in the caller's thread. Every book begins here, until it turns out to have code."""
+        self._isolated: dict[str, IsolatedStrategy] = {}
+        """The strategies with a user's code, by book."""
 
-    def start(self, names: Iterable[str]) -> None:
+    def start(self, books: Iterable[str]) -> None:
         """Restore the named books' strategies from their snapshots, and run them up to the journal's end.
 
         Any other book's strategy starts when its next record arrives.
         """
-        self._followers.process((), starting=names)
+        self.built_in.process((), starting=books)
 
     def ask(self, records: Sequence[Event]) -> list[Event]:
-        """Pass on records that are about to be committed, and return the answers that come within `ASK_S`.
+        """Show the strategies records that are about to be committed, and return the answers that come within `ASK_S`.
 
         If the commit fails, call only `save` and `close`.
         """
-        own = list(by_book([JournalBatch(records, 0)]))
-        questions = [self._isolated[name].ask(batch.records) for name, batch in own if name in self._isolated]
-        answers = [answer for name, batch in own for answer in self._followers.ask(name, batch.records)]
-        until_s = time.monotonic() + ASK_S
-        for question in filter(None, questions):
-            if question.done.wait(max(until_s - time.monotonic(), 0.0)):
-                answers += question.answers
+        batches = list(split_by_book([JournalBatch(records, next_offset=0)]))  # they have no offset yet
+
+        # The processes are asked first, so that they work while the built-in rules do.
+        requests = [self._isolated[book].ask(batch.records) for book, batch in batches if book in self._isolated]
+        answers = [answer for book, batch in batches for answer in self.built_in.ask(book, batch.records)]
+
+        # A process that answers too late publishes its answers on `targets` instead.
+        deadline_s = time.monotonic() + ASK_S
+        for request in requests:
+            if request and request.done.wait(max(deadline_s - time.monotonic(), 0.0)):
+                answers += request.answers
         return answers
 
-    def take(self, batch: JournalBatch) -> bool:
+    def process_without_reading(self, committed: JournalBatch) -> bool:
         """Process committed records, unless that takes reading from the log. Return whether they were processed."""
-        if any(self._followers.needs_log(name, own) for name, own in by_book([batch])):
+        if any(self.built_in.must_read_log(book, batch) for book, batch in split_by_book([committed])):
             return False
-        self.process([batch])
+        self.process([committed])
         return True
 
-    def process(self, batches: Iterable[JournalBatch]) -> None:
-        """Take the journal's newest records. Raises what the log raises; the state is then unusable."""
-        own = list(by_book(batches))
-        self._followers.process(own)
-        for name, batch in own:
-            if isolated := self._isolated.get(name):
-                isolated.add(batch)
+    def process(self, committed: Iterable[JournalBatch]) -> None:
+        """Run the strategies on newly committed records. Raises what the log raises; the state is then unusable."""
+        batches = list(split_by_book(committed))
+        self.built_in.process(batches)
+        self.forward_to_processes(batches)
+
+    def forward_to_processes(self, batches: Iterable[tuple[str, JournalBatch]]) -> None:
+        """Queue each batch for the process of the book that it names, if that book has a user's code."""
+        for book, batch in batches:
+            isolated = self._isolated.get(book)
+            if isolated:
+                isolated.enqueue(batch)
 
     def _isolate(self, book: Book) -> str:
-        """Hand a book with a user's code over to a process, and return the objection to running it here."""
+        """Move a book with a user's code to a process, and return why its code must not be loaded in this one.
+
+        A runner calls this before it loads a book's strategy. For a built-in rule, return "" and change nothing.
+        """
         if not has_own_code(book):
             return ""
+
         if book.name not in self._isolated:
-            self._followers.drop(book.name)
-            self._isolated[book.name] = IsolatedBook(book.name, self._connect, self._clock)
-            self._isolated[book.name].thread.start()
+            self.built_in.drop(book.name)
+            isolated = IsolatedStrategy(book.name, self._open_log, self._clock)
+            self._isolated[book.name] = isolated
+            isolated.thread.start()
         return "it runs in its own process"
 
     def save(self) -> None:
-        """Save the states of the library's rules. Each process saves its own as it ends."""
-        self._followers.close()
+        """Save the states of the built-in rules. Each process saves its state as it ends."""
+        self.built_in.close()
 
     def close(self) -> None:
-        """End the processes."""
-        until = time.monotonic() + END_S
+        """End the strategies' processes. Together they get `END_S` to save their states, and are then killed."""
+        deadline_s = time.monotonic() + END_S
         for isolated in self._isolated.values():
             isolated.stop()
         for isolated in self._isolated.values():
-            isolated.thread.join(max(until - time.monotonic(), 0.0))
+            isolated.thread.join(max(deadline_s - time.monotonic(), 0.0))
             isolated.kill()
 
 
-def by_book(batches: Iterable[JournalBatch]) -> Iterable[tuple[str, JournalBatch]]:
-    """Split each batch by book."""
-    for records, end in batches:
-        own: dict[str, list[Event]] = {}
+def split_by_book(batches: Iterable[JournalBatch]) -> Iterator[tuple[str, JournalBatch]]:
+    """Yield, for each batch and each book in it, the book's name and a batch of only its records."""
+    for records, next_offset in batches:
+        records_by_book: dict[str, list[Event]] = {}
         for record in records:
-            own.setdefault(record.book, []).append(record)
-        yield from ((name, JournalBatch(each, end)) for name, each in own.items())
+            records_by_book.setdefault(record.book, []).append(record)
+        for book, book_records in records_by_book.items():
+            yield book, JournalBatch(book_records, next_offset)

@@ -30,7 +30,7 @@ def test_batch_results_equal_live_results_across_midnight(tmp_path: Path) -> Non
             for emitted in windows.emit(event.observed_at):
                 live.setdefault(type(emitted).__name__, []).append(emitted)
             windows.add(event, ("t", 0), offset)
-        assert windows.late == sum(report.late.values()) or TradeTicked not in kinds
+        assert windows.late_count == sum(report.late.values()) or TradeTicked not in kinds
     bars = [
         BarClosed(id=market_id(row["key"], f"bar{row['interval_ns'] // NS_PER_S}", row.pop("number")), **row)
         for path in sorted((tmp_path / "processed/bars").rglob("*.parquet"))

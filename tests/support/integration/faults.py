@@ -49,7 +49,7 @@ BOOKS = 8
 """Number of runs per session, which share its workers."""
 PATIENCE_S = 300.0
 """Maximum time from the last event of a run until everything is answered."""
-SNAPSHOTS_EACH_SECOND = "from quorum.streams.workers.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 10**9"
+SNAPSHOTS_EACH_SECOND = "from quorum.streams.workers.desk import partition as desk; desk.SNAPSHOT_EVERY_NS = 10**9"
 """Shortens the snapshot interval to 1 s, because the default of 30 s is longer than a run."""
 
 

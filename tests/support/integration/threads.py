@@ -6,12 +6,13 @@ from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
+from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.workers.desk.worker import DeskPartition
+from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import make_book
@@ -54,10 +55,10 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
     def decide() -> None:
         partition = partition_of(book.name)
         desk = DeskPartition(kafka, partition, [book], KafkaPublisher(kafka))
-        with Reader(kafka, {(JOURNAL, partition): desk.offset or 0}, reset="earliest") as reader:
+        with Reader(kafka, {(JOURNAL, partition): desk.next_offset or 0}, reset="earliest") as reader:
             while not stopping.is_set():
                 for message in reader.poll(0.05):
-                    desk.process([JournalRecord.of(message)])
+                    decide_on(desk, [JournalRecord.of(message)])
 
     thread = threading.Thread(target=decide)
     thread.start()
@@ -72,5 +73,5 @@ def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
     desk = DeskPartition(kafka, PARTITION, [BOOK], KafkaPublisher(kafka))
     for message in read_back(kafka, JOURNAL, PARTITION, 0):
-        desk.process([JournalRecord.of(message)])
+        decide_on(desk, [JournalRecord.of(message)])
     return desk

@@ -63,11 +63,19 @@ BUGS = {
         "sequencer", 3, "streams.transports.kafka.settings", '"read_committed"', '"read_uncommitted"'
     ),
     "progress-before-delivery": Bug(
-        "desk", 21, "streams.workers.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+        "desk",
+        21,
+        "streams.agents.decide_orders",
+        "if publisher.sent > sent_before:",
+        "if publisher.sent < sent_before:",
     ),
-    "misses-gap": Bug("desk", 0, "streams.workers.desk.worker", "self._has_gaps(by_book)", "False"),
+    "misses-gap": Bug("desk", 0, "streams.agents.decide_orders", "partition.has_gap_before(batch)", "False"),
     "snapshot-ahead-of-state": Bug(
-        "desk", 44, "streams.workers.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
+        "desk",
+        44,
+        "streams.workers.desk.partition",
+        "saved, self.resume_offsets.get(book, 0)",
+        "saved, self.next_offset or 0",
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.workers.desk.book_runner", "record.seq > self.seq]", "record.seq >= self.seq]"
@@ -84,8 +92,8 @@ BUGS = {
         "strategy",
         0,
         "streams.workers.strategy.worker",
-        "to.save(saved, self.position)",
-        "to.save(saved, self.position + 9)",
+        "strategy_log.save(saved, self.next_offset)",
+        "strategy_log.save(saved, self.next_offset + 9)",
     ),
     "commits-past-open-request": Bug(
         "gateway", 8, "streams.workers.gateway.gateway", "next(iter(self._unfinished[partition]), end)", "end"

@@ -16,10 +16,10 @@ from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, TARGETS, VERDICTS
-from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
+from quorum.streams.hosting.agent_services import DeskService, StrategyService
 from quorum.streams.supervisor.monitoring.logs import extra_fields
 from quorum.streams.workers.paper.executor import PaperExecutor
-from quorum.streams.workers.strategy.process import FollowerProcess
+from quorum.streams.workers.strategy.process import StrategyProcess
 from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
 from quorum.user_code.trust import is_trusted, may_run_live
@@ -32,7 +32,7 @@ from tests.support.system.plan import MARKET, Plan, plan_of
 from tests.support.system.recovery import check_recovery
 from tests.support.system.seams import simulated
 from tests.support.system.store import MemoryStore
-from tests.support.system.workers import DeskLoop, Machine, StrategyLoop, StrategyProcess
+from tests.support.system.workers import DeskLoop, Machine, SimulatedStrategyProcess, StrategyLoop
 
 COMMAND = ".venv/bin/python -m benchmarks.simulation"
 SETTLE_S = 400
@@ -77,16 +77,16 @@ class Simulation:
 
     def run(self) -> Outcome:
         stand_ins = {
-            DeskPart: partial(DeskLoop, self.broker),
-            StrategyPart: partial(StrategyLoop, self.broker),
-            FollowerProcess: partial(StrategyProcess, self.kernel, self._errors),
+            DeskService: partial(DeskLoop, self.broker),
+            StrategyService: partial(StrategyLoop, self.broker),
+            StrategyProcess: partial(SimulatedStrategyProcess, self.kernel, self._errors),
             PaperExecutor: partial(PaperExecutor, snapshot_every_s=self.plan.snapshot_s),
             is_trusted: lambda _: True,
             may_run_live: lambda _: True,
             provider_of: lambda settings, *_: self._providers[settings.model_id],
         }
         failure = ""
-        snapshots = patch("quorum.streams.workers.desk.worker.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
+        snapshots = patch("quorum.streams.workers.desk.partition.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
         states = patch("quorum.streams.workers.strategy.worker.SAVE_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
         with simulated(self.broker, stand_ins), snapshots, states, _logged(self.kernel), _uncollected():
             try:

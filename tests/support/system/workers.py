@@ -15,17 +15,17 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.follower import StrategyRunner
+from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.hosting.worker_process import ROLES, Worker
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
-from quorum.streams.workers.strategy.agent import StrategyAgent
 from quorum.streams.workers.strategy.process import ProcessLostError
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kafka.consumer import Consumer
@@ -121,16 +121,16 @@ class Machine:
         kernel.kill(kernel.alive())
 
 
-class FaustLoop[A: (DeskAgent, StrategyAgent)]:
-    """Stands in for a `FaustPart`: Faust needs a real event loop and real sockets.
+class FaustLoop[Role: (DeskRole, StrategyRole)]:
+    """Stands in for a `FaustService`: Faust needs a real event loop and real sockets.
 
-    Like Faust, it passes each partition's fetch to the real agent, commits once a second, goes back to the
-    committed offsets after every rebalance, and ends if the agent raises.
+    Like Faust, it passes each partition's fetch to the real role, commits once a second, goes back to the
+    committed offsets after every rebalance, and ends if the role raises.
     """
 
-    def __init__(self, broker: Broker, agent: A, member: dict[str, Any]) -> None:
+    def __init__(self, broker: Broker, role: Role, member: dict[str, Any]) -> None:
         self._kernel = broker.kernel
-        self._agent: A = agent
+        self._role: Role = role
         self._consumer = Consumer(broker, member)
         self._assigned: list[int] = []
         self._processed: dict[int, int] = {}
@@ -153,7 +153,7 @@ class FaustLoop[A: (DeskAgent, StrategyAgent)]:
                     self._processed = {}
         finally:
             consumer.close()
-        self._agent.save()
+        self._role.save()
 
     def _process(self, messages: list[Message]) -> None:
         fetched: dict[int, list[JournalRecord]] = {}
@@ -166,7 +166,7 @@ class FaustLoop[A: (DeskAgent, StrategyAgent)]:
             self._newest[partition] = max(offset, self._newest.get(partition, -1))
             fetched.setdefault(partition, []).append(JournalRecord.of(message))
         for partition, records in fetched.items():
-            needed = self._agent.process(partition, records)
+            needed = self._role.handle_fetch(partition, records)
             self._processed[partition] = records[-1].offset + 1
             if needed > self._processed[partition] and partition in self._assigned:
                 self._consumer.seek(TopicPartition(JOURNAL, partition, needed))
@@ -183,38 +183,38 @@ class FaustLoop[A: (DeskAgent, StrategyAgent)]:
         self._consumer.assign([TopicPartition(JOURNAL, n) for n in assigned])
 
 
-class DeskLoop(FaustLoop[DeskAgent]):
+class DeskLoop(FaustLoop[DeskRole]):
     def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
-        super().__init__(broker, DeskAgent(kafka, (), clock), kafka.member("desk", name, "earliest"))
+        super().__init__(broker, DeskRole(kafka, (), clock), kafka.member("desk", name, "earliest"))
 
     def next_offsets(self) -> dict[int, int | None]:
-        desks = self._agent.partitions
-        return {n: desks[n].offset if n in desks else None for n in self._assigned}
+        desks = self._role.partitions
+        return {n: desks[n].next_offset if n in desks else None for n in self._assigned}
 
     def restart(self, reason: str) -> None:
-        if self._agent.is_idle:
+        if self._role.is_idle:
             self._crash = reason
 
 
-class StrategyLoop(FaustLoop[StrategyAgent]):
+class StrategyLoop(FaustLoop[StrategyRole]):
     def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
-        super().__init__(broker, StrategyAgent(kafka, clock), kafka.member("strategy", name, "earliest"))
+        super().__init__(broker, StrategyRole(kafka, clock), kafka.member("strategy", name, "earliest"))
 
     def run(self, stopping: threading.Event) -> None:
-        with closing(self._agent):
+        with closing(self._role):
             super().run(stopping)
 
     def _rewind(self, assigned: list[int]) -> None:
         super()._rewind(assigned)
-        self._agent.on_assigned(set(assigned))
+        self._role.on_assigned(set(assigned))
 
 
-class StrategyProcess(StrategyRunner):
+class SimulatedStrategyProcess(StrategyRunner):
     """Stands in for the child process of a user's strategy. It may be slow, and may die before it answers."""
 
-    code = ""
+    code_digests = ""
 
-    def __init__(self, kernel: Kernel, errors: Errors, name: str, _banned: Mapping[str, str]) -> None:
+    def __init__(self, kernel: Kernel, errors: Errors, name: str, _ban_reasons: Mapping[str, str]) -> None:
         super().__init__(name)
         self._kernel = kernel
         self._errors = errors

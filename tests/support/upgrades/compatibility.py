@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.streams.workers.sequencer.registry import file_of
-from quorum.streams.workers.strategy.worker import HostedBook
+from quorum.streams.workers.strategy.worker import BookStrategy
 from tests.support.upgrades.recordings import Recording
 
 
@@ -104,7 +104,7 @@ def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
     for saved in _of(book, events[STRATEGY_STATES], StateSaved):
         follower = StrategyRunner(book)
         where = f"{book}: the strategy's state at entry {saved.seq}"
-        if not HostedBook(book, follower).restore(saved):
+        if not BookStrategy(book, follower).restore(saved):
             yield f"{where} cannot be read"
             continue
         follower.feed(journal)

@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from logging import LogRecord, getLogger
 from pathlib import Path
@@ -19,36 +19,32 @@ from mode import CrashingSupervisor
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.transports.kafka.faust import fetching, header_decoding
-from quorum.streams.transports.kafka.faust.fetching import SESSION_S, FetchConsumer, Fetched, FetchTransport, OneWorker
+from quorum.streams.transports.kafka.faust.fetching import SESSION_S, FetchConsumer, FetchTransport, OneWorker, Recover
 from quorum.streams.transports.kafka.settings import METADATA_MS, Kafka
 from quorum.streams.transports.kafka.tokens import Tokens
 
 REQUEST_S = SESSION_S + 2
 """Seconds after which a frozen broker is given up; by default 90. A request to join the group may take a session."""
 COMMIT_EVERY_S = 1.0
-SHARED = {"broker_max_poll_records": 50, "stream_buffer_maxsize": 1}
+DIVIDED_PARTITIONS = {"broker_max_poll_records": 50, "stream_buffer_maxsize": 1}
 """Faust's settings for workers that divide the partitions. Records wait on the broker, and then arrive together."""
-ALONE = {"broker_max_poll_records": 5_000, "stream_buffer_maxsize": 8, "PartitionAssignor": OneWorker}
-"""Those for a worker that reads all partitions, while the others stand by."""
+ALL_PARTITIONS = {"broker_max_poll_records": 5_000, "stream_buffer_maxsize": 8, "PartitionAssignor": OneWorker}
+"""Faust's settings for a worker that reads all partitions, while the others stand by."""
 
 
 class Handler(ABC):
-    """The work and the state behind one Faust agent."""
+    """The state behind one Faust agent, and what the application calls on it between two fetches."""
 
-    reads_alone = False
-    """Whether one worker must have all partitions. It then chooses its own `start_offsets`."""
+    needs_all_partitions = False
+    """Whether one worker must have all partitions. The agent then chooses its offsets; see `seek_on_assignment`."""
 
     def __init__(self, topics: Sequence[str]) -> None:
-        """`topics` are named as on the cluster."""
+        """`topics` are those that the agent reads, named as on the cluster."""
         self.topics = topics
         self.consumer: FetchConsumer | None = None
         """The application's consumer, once it has been assigned partitions."""
-        self.turn = asyncio.Lock()
-        """Held while a fetch is processed."""
-
-    @abstractmethod
-    async def process(self, fetched: Fetched) -> int:
-        """Process a fetch, publish what follows from it, and return the next offset that is needed."""
+        self.fetch_lock = asyncio.Lock()
+        """The agent holds this lock while it processes a fetch."""
 
     @abstractmethod
     async def commit(self) -> None:
@@ -58,15 +54,11 @@ class Handler(ABC):
     def close(self) -> None:
         """Stop all output. Any thread may call this."""
 
-    async def start_offsets(self, _places: set[TP], _generation: int) -> Mapping[TP, int]:
-        """Return where to read the assigned partitions from. Those left out start at the committed offset."""
-        return {}
-
-    def on_assigned(self, _places: set[TP]) -> None:  # noqa: B027 - optional
-        """Note which partitions this worker has after a rebalance."""
+    def on_assigned(self, _partitions: set[TP]) -> None:  # noqa: B027 - optional
+        """Record which partitions this worker has after a rebalance."""
 
     def interrupt(self) -> None:  # noqa: B027 - optional
-        """End the present turn early, because the application stops."""
+        """End the fetch in progress early, because the application stops."""
 
     def save(self) -> None:  # noqa: B027 - optional
         """Save what the next worker needs, after the application was stopped without a failure."""
@@ -75,23 +67,26 @@ class Handler(ABC):
 def make_app(
     kafka: Kafka, group: str, handlers: Sequence[Handler], *, worker: str = "", data_dir: Path | None = None
 ) -> faust.App:
-    """Build an application, still without agents, that reads only committed records.
+    """Build a Faust application for these handlers, still without agents. It reads only committed records.
 
-    An agent that raises ends the application; Faust's default would acknowledge the record and continue.
+    `group` is the consumer group. A `worker` with a fixed name gets its partitions back at once after a crash.
     """
     header_decoding.install()
-    getLogger("faust.agents.actor").addFilter(_is_unexplained)
-    alone = [each.reads_alone for each in handlers]
-    settings: Mapping[str, Any] = ALONE if any(alone) else SHARED
+    getLogger("faust.agents.actor").addFilter(_needs_traceback)
+
+    needs_all_partitions = [handler.needs_all_partitions for handler in handlers]
+    fetch_settings: Mapping[str, Any] = ALL_PARTITIONS if any(needs_all_partitions) else DIVIDED_PARTITIONS
     app = faust.App(
         kafka.name(group),
         broker=[f"aiokafka://{address}" for address in kafka.brokers],
         broker_credentials=_credentials(kafka),
         datadir=data_dir,
+        # Faust creates no topics, not even its internal ones.
         topic_disable_leader=True,
         topic_allow_declare=False,
         topic_partitions=PARTITIONS,
-        consumer_auto_offset_reset="none" if all(alone) else "earliest",
+        # Agents that need all partitions choose their offsets, and must not be moved elsewhere silently.
+        consumer_auto_offset_reset="none" if all(needs_all_partitions) else "earliest",
         consumer_group_instance_id=f"{kafka.name(group)}-{worker}" if worker else None,
         broker_session_timeout=SESSION_S,
         broker_heartbeat_interval=SESSION_S / 5,
@@ -99,19 +94,13 @@ def make_app(
         consumer_metadata_max_age_ms=METADATA_MS,
         stream_wait_empty=False,
         web_enabled=False,
+        # An agent that raises ends the application. Faust's default would acknowledge the record and continue.
         agent_supervisor=CrashingSupervisor,
         producer_acks=-1,
         Topic=_Topics,
-        **settings,
+        **fetch_settings,
     )
-
-    async def start_offsets(assigned: set[TP], generation: int) -> dict[TP, int]:
-        offsets: dict[TP, int] = {}
-        for handler in handlers:
-            offsets |= await handler.start_offsets(_own(handler, assigned), generation)
-        return offsets
-
-    app.transport = FetchTransport(start_offsets, app.conf.broker_consumer, app)
+    app.transport = FetchTransport(app.conf.broker_consumer, app)
     return app
 
 
@@ -126,8 +115,23 @@ def input_of(app: faust.App, handler: Handler) -> faust.TopicT:
     return app.topic(*handler.topics, value_type=bytes, value_serializer="raw", acks=False)
 
 
-def attach(app: faust.App, handler: Handler) -> None:
-    """Register a handler's rebalance callbacks, and commit its offsets periodically, on revocation and at shutdown."""
+def seek_on_assignment(app: faust.App, topics: Collection[str], recover: Recover) -> None:
+    """Call `recover` after each rebalance with the assigned partitions of `topics`, and seek to the offsets it returns.
+
+    Without this, an agent starts at the group's committed offsets.
+    """
+
+    async def recover_topics(assigned: set[TP], generation: int) -> Mapping[TP, int]:
+        return await recover(_partitions_in(topics, assigned), generation)
+
+    cast("FetchTransport", app.transport).recoveries.append(recover_topics)
+
+
+def commit_regularly(app: faust.App, handler: Handler) -> None:
+    """Commit a handler's offsets every `COMMIT_EVERY_S`, before it loses its partitions, and at shutdown.
+
+    The handler is also told of each assignment, which gives it the consumer to commit with.
+    """
     hooks: Any = _Hooks(handler)
 
     @app.timer(COMMIT_EVERY_S)  # type: ignore[untyped-decorator]
@@ -135,34 +139,41 @@ def attach(app: faust.App, handler: Handler) -> None:
         await hooks.commit()
 
     # Faust keeps receivers after their application has ended, so only the timer may keep the handler alive.
-    app.on_partitions_assigned.connect(hooks.take_over, weak=True)
+    app.on_partitions_assigned.connect(hooks.on_assigned, weak=True)
     app.on_partitions_revoked.connect(hooks.commit, weak=True)
-    app.on_before_shutdown.connect(hooks.end, weak=True)
+    app.on_before_shutdown.connect(hooks.on_shutdown, weak=True)
 
 
 class _Hooks:
+    """Passes the signals of a Faust application on to a handler."""
+
     def __init__(self, handler: Handler) -> None:
         self._handler = handler
 
-    async def take_over(self, app: faust.App, assigned: set[TP], **_: object) -> None:
+    async def on_assigned(self, app: faust.App, assigned: set[TP], **_: object) -> None:
         self._handler.consumer = cast("FetchConsumer", app.consumer)
-        self._handler.on_assigned(_own(self._handler, assigned))
+        self._handler.on_assigned(_partitions_in(self._handler.topics, assigned))
 
     async def commit(self, *_: object, **__: object) -> None:
         await self._handler.commit()
 
-    async def end(self, app: faust.App, **_: object) -> None:
-        """Start no further turn. The wait is limited, because after a crash the committing thread may be gone."""
+    async def on_shutdown(self, app: faust.App, **_: object) -> None:
+        """Cut the fetch in progress short, commit the finished work, and let the agent start no further fetch."""
         self._handler.interrupt()
+
+        # The wait is limited, because after a crash the thread that commits may be gone.
         with suppress(TimeoutError):
             async with asyncio.timeout(fetching.COMMIT_S):
                 if not app.crashed:
                     await self._handler.commit()
-                await self._handler.turn.acquire()
+                await self._handler.fetch_lock.acquire()  # never released
 
 
 def save_on_shutdown(app: faust.App, *handlers: Handler) -> None:
-    """Let handlers save their states when Faust's own worker stops. Under Quorum's worker, `FaustPart` does that."""
+    """Have handlers save their states and close when the command `faust worker` stops.
+
+    Under Quorum's worker, `FaustService` does that. After a crash nothing is saved, since a state may be half changed.
+    """
 
     @app.service
     class Saver(faust.Service):
@@ -173,13 +184,16 @@ def save_on_shutdown(app: faust.App, *handlers: Handler) -> None:
                 await asyncio.to_thread(handler.close)
 
 
-def _own(handler: Handler, places: set[TP]) -> set[TP]:
-    return {place for place in places if place.topic in handler.topics}
+def _partitions_in(topics: Collection[str], partitions: set[TP]) -> set[TP]:
+    return {partition for partition in partitions if partition.topic in topics}
 
 
-def _is_unexplained(record: LogRecord) -> bool:
-    """Return whether an agent's failure needs its traceback. The supervisor explains those of Kafka in a sentence."""
-    return not (record.exc_info and isinstance(record.exc_info[1], KafkaError | KafkaException))
+def _needs_traceback(record: LogRecord) -> bool:
+    """Return whether to log an agent's failure with its traceback. The supervisor explains those of Kafka itself."""
+    if not record.exc_info:
+        return True
+    _, error, _ = record.exc_info
+    return not isinstance(error, KafkaError | KafkaException)
 
 
 class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka has no types
@@ -200,16 +214,19 @@ class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka ha
 
 
 def _credentials(kafka: Kafka) -> faust.auth.Credentials | None:
-    """Return the cluster's credentials in Faust's form. Raises OSError if a file is missing."""
-    context = None
+    """Return the cluster's credentials in Faust's form; None for plain text. Raises OSError if a file is missing."""
+    tls = None
     if kafka.security.endswith("ssl"):
-        context = ssl.create_default_context(cafile=kafka.ca_file or None)
+        tls = ssl.create_default_context(cafile=kafka.ca_file or None)
         if kafka.certificate_file:
-            context.load_cert_chain(kafka.certificate_file, kafka.key_file or None)
-    if tokens := kafka.tokens():
-        return faust.auth.OAuthCredentials(oauth_cb=_TokenProvider(tokens, kafka.extensions()), ssl_context=context)
+            tls.load_cert_chain(kafka.certificate_file, kafka.key_file or None)
+
+    # The client logs in with an OAuth token, with a password, or with nothing but its TLS settings.
+    tokens = kafka.tokens()
+    if tokens:
+        return faust.auth.OAuthCredentials(oauth_cb=_TokenProvider(tokens, kafka.extensions()), ssl_context=tls)
     if kafka.security.startswith("sasl"):
         return faust.SASLCredentials(
-            username=kafka.username, password=kafka.password, mechanism=kafka.sasl_mechanism, ssl_context=context
+            username=kafka.username, password=kafka.password, mechanism=kafka.sasl_mechanism, ssl_context=tls
         )
-    return None if context is None else faust.SSLCredentials(context)
+    return None if tls is None else faust.SSLCredentials(tls)

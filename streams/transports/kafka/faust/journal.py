@@ -1,35 +1,27 @@
-"""Passes the journal's records from a Faust agent to the desk or the strategies, which work in a thread.
+"""The reading of the journal that the Faust agents `decide_orders` and `run_strategies` share.
 
-The consumer group's offsets only save time. Each book's position shows whether a record is its next one, so a worker
-that starts elsewhere in the journal finds its place by itself.
+The consumer group's offsets only save time. Each book's `seq` shows whether a record is its next one, so a worker that
+starts elsewhere in the journal finds the right offset by itself.
 """
 
-import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterator
 from typing import Protocol
 
 from faust.types import TP
 
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.kafka.faust.application import Handler
-from quorum.streams.transports.kafka.faust.fetching import Fetched
+from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import is_filler
 
 
-class JournalAgent(Protocol):
-    """Processes the journal: the desk, or the host of the strategies."""
+class JournalRole(Protocol):
+    """The state of a role that reads the journal: the desk, or the strategies."""
 
     def on_assigned(self, partitions: set[int]) -> None:
-        """Note which journal partitions this worker has after a rebalance."""
-
-    def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
-        """Process consecutive records of a journal partition, and return the first offset that is still needed.
-
-        That offset may lie far beyond these records: if the consumer group has lost its offsets, they come from the
-        journal's start, while the agent has resumed from a snapshot.
-        """
+        """Record which journal partitions this worker has after a rebalance."""
 
     def save(self) -> None:
         """Save the states from which the next worker resumes, unless a record has been only partly processed."""
@@ -38,45 +30,48 @@ class JournalAgent(Protocol):
         """Stop all output."""
 
 
-class JournalHandler(Handler):
-    """Lets a `JournalAgent` process each fetch, and commits the offsets of those that it has finished."""
+class JournalHandler[Role: JournalRole](Handler):
+    """Unpacks the journal's fetches for a role, and commits the offsets of those that the role has finished."""
 
-    def __init__(self, kafka: Kafka, agent: JournalAgent) -> None:
+    def __init__(self, kafka: Kafka, role: Role) -> None:
         super().__init__([kafka.name(JOURNAL)])
-        self._agent = agent
-        self._finished: dict[TP, int] = {}
-        self._is_ending = False
+        self.role = role
+        self._offsets_to_commit: dict[TP, int] = {}
+        self._is_stopping = False
 
-    def on_assigned(self, places: set[TP]) -> None:
-        self._agent.on_assigned({place.partition for place in places})
-        self._finished = {}
+    def on_assigned(self, partitions: set[TP]) -> None:
+        """Tell the role its partitions after a rebalance, and drop the offsets from before it."""
+        self.role.on_assigned({number for _topic, number in partitions})
+        self._offsets_to_commit = {}
 
-    async def process(self, fetched: Fetched) -> int:
-        async with self.turn:
-            needed = await asyncio.to_thread(self._process, fetched)
-        if not self._is_ending:
-            self._finished[fetched.place] = fetched.end
-        if needed > fetched.end and self.consumer:
-            await self.consumer.skip_to(fetched.place, needed)
-        return needed
+    def records_in(self, fetch: Fetch) -> Iterator[JournalRecord]:
+        """Yield a fetch's records, until the application stops. The next worker finds the rest by the books' `seq`."""
+        for record in fetch.records:
+            if not (self._is_stopping or is_filler(record.key, record.value)):
+                yield JournalRecord(record.partition, record.offset, record.value or b"", record.headers)
 
-    def _process(self, fetched: Fetched) -> int:
-        """Process records until the application ends. The next worker finds the rest by the books' positions."""
-        pending = (each for each in fetched.records if not (self._is_ending or is_filler(each.key, each.value)))
-        records = (JournalRecord(each.partition, each.offset, each.value or b"", each.headers) for each in pending)
-        return self._agent.process(fetched.place.partition, records)
+    async def finish(self, fetch: Fetch, needed_offset: int) -> None:
+        """Let the next commit cover a processed fetch, and skip ahead if the role needs only later records."""
+        # While the application stops, the role may have got only some of the records.
+        if not self._is_stopping:
+            self._offsets_to_commit[fetch.topic_partition] = fetch.end_offset
+
+        # A group that has lost its offsets reads from the journal's start, while the role has resumed from a snapshot.
+        if needed_offset > fetch.end_offset and self.consumer:
+            await self.consumer.skip_to(fetch.topic_partition, needed_offset)
 
     async def commit(self) -> None:
-        finished = self._finished
-        self._finished = {}
-        if finished and self.consumer:
-            await self.consumer.commit_with_note(finished, "")
+        """Commit the offsets of the fetches that have been finished since the last commit."""
+        offsets = self._offsets_to_commit
+        self._offsets_to_commit = {}
+        if offsets and self.consumer:
+            await self.consumer.commit_offsets(offsets, "")
 
     def interrupt(self) -> None:
-        self._is_ending = True
+        self._is_stopping = True
 
     def save(self) -> None:
-        self._agent.save()
+        self.role.save()
 
     def close(self) -> None:
-        self._agent.close()
+        self.role.close()

@@ -1,4 +1,4 @@
-"""Runs a Faust application as a part of a worker, which restarts it after a failure."""
+"""Runs a Faust application as a service of a worker, which restarts it after a failure."""
 
 import asyncio
 import threading
@@ -19,8 +19,8 @@ FINISH_S = 8.0
 POLL_S = 0.25
 
 
-class FaustPart(WorkerService):
-    """A Faust application with one agent, as a part of a worker. Each turn runs its event loop for a moment."""
+class FaustService(WorkerService):
+    """A Faust application with one agent, as a service of a worker."""
 
     def __init__(self, create_app: Callable[..., faust.App], handler: Handler) -> None:
         """`create_app` builds the application around `handler`. It takes `data_dir`, a folder for Faust's files."""
@@ -30,41 +30,48 @@ class FaustPart(WorkerService):
         """The application while it runs. Any thread may read it."""
 
     def turns(self) -> Turns:
-        """Run the application. Raises KafkaError if it ends by itself."""
-        ended = threading.Event()
+        """Run the Faust application until the worker closes this generator, and then save the agent's state.
+
+        It yields every `POLL_S`, which lets the worker stop it. Raises KafkaError if the application does not start or
+        crashes; nothing is saved then.
+        """
+        has_stopped = threading.Event()
         try:
-            with TemporaryDirectory(prefix="quorum-faust-") as folder, asyncio.Runner() as runner:
-                app = runner.run(self._build(Path(folder)))
+            with TemporaryDirectory(prefix="quorum-faust-") as data_dir, asyncio.Runner() as event_loop:
+                app = event_loop.run(self._build_app(Path(data_dir)))
                 try:
-                    runner.run(asyncio.wait_for(app.start(), START_S))
+                    event_loop.run(asyncio.wait_for(app.start(), START_S))
                     self.app = app
                     with until_stopped():
                         while not app.crashed:
                             yield 0
-                            runner.run(asyncio.sleep(POLL_S))
+                            event_loop.run(asyncio.sleep(POLL_S))  # the agent works during this sleep
                 except TimeoutError:
                     raise KafkaError(f"{app.conf.id} has not started within {START_S:g} s; check the broker") from None
                 finally:
                     self.app = None
-                    reason = app.crash_reason
-                    Threads().start("faust-end", self._force_end, ended)
-                    runner.run(app.stop())
+                    crash_reason = app.crash_reason
+                    # Faust may hang as it stops, so another thread keeps the time.
+                    Threads().start("faust-end", self._force_stop_if_hung, has_stopped)
+                    event_loop.run(app.stop())
         finally:
-            ended.set()
-        if reason is not None:
-            raise KafkaError(f"{app.conf.id} has stopped: {type(reason).__name__}: {reason}")
+            has_stopped.set()
+
+        if crash_reason is not None:
+            raise KafkaError(f"{app.conf.id} has stopped: {type(crash_reason).__name__}: {crash_reason}")
         self._handler.save()
 
-    async def _build(self, data_dir: Path) -> faust.App:
+    async def _build_app(self, data_dir: Path) -> faust.App:
+        """Build the application on the running event loop, and prepare it as Faust's `worker` command would."""
         app = self.create_app(data_dir=data_dir)
         app.in_worker = True
         app.loop = asyncio.get_running_loop()
         app.finalize()
         return app
 
-    def _force_end(self, ended: threading.Event) -> None:
-        """Close the handler and, if that fails, exit the process: nothing else ends the threads that Faust awaits."""
-        if not ended.wait(FINISH_S):
-            self._handler.close()
-        if not ended.wait(FINISH_S):
+    def _force_stop_if_hung(self, has_stopped: threading.Event) -> None:
+        """Wait for the application to stop. If it does not, close its handler, and finally exit the process."""
+        if not has_stopped.wait(FINISH_S):
+            self._handler.close()  # fails a fetch that waits for the broker
+        if not has_stopped.wait(FINISH_S):  # nothing else ends the threads that Faust awaits
             end_process("a Faust application hangs, so this process exits; its supervisor has to restart it")

@@ -73,7 +73,7 @@ def trade(rig: Rig, *prices: float) -> None:
         rig.settle()
 
 
-def process_of(rig: Rig) -> worker.IsolatedBook:
+def process_of(rig: Rig) -> worker.IsolatedStrategy:
     assert rig.strategy._strategies
     return rig.strategy._strategies._isolated["book"]
 

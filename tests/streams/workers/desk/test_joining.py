@@ -9,7 +9,7 @@ from quorum.schemas.events.control import BookRetirementRequested, ClockTicked
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
-from quorum.streams.workers.desk.worker import _joined
+from quorum.streams.workers.desk.batches import join_into_batches
 from tests.support.schemas.samples import sparse
 
 BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition_of(name) == 0)
@@ -31,6 +31,6 @@ def record(offset: int, seq: int, book: str = BOOK, kind: type[Event] = ClockTic
     ],
 )
 def test_only_routine_records_without_a_gap_are_joined(odd: JournalRecord) -> None:
-    runs = list(_joined([record(0, 1), record(1, 2), odd, record(3, 4), record(4, 5)]))
-    assert [(first.offset, last) for first, last, _ in runs] == [(0, 1), (2, 2), (3, 4)]
-    assert [[entry.seq for entry in run[BOOK]] for _, _, run in runs[::2]] == [[1, 2], [4, 5]]
+    batches = list(join_into_batches([record(0, 1), record(1, 2), odd, record(3, 4), record(4, 5)]))
+    assert [(batch.first.offset, batch.last_offset) for batch in batches] == [(0, 1), (2, 2), (3, 4)]
+    assert [[entry.seq for entry in batch.by_book[BOOK]] for batch in batches[::2]] == [[1, 2], [4, 5]]

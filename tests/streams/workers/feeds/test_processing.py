@@ -12,36 +12,36 @@ from faust.types import TP
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
-from quorum.streams.hosting.agent_parts import ProcessingPart
-from quorum.streams.transports.kafka.faust.fetching import Fetched, OneWorker
+from quorum.streams.hosting.agent_services import WindowService
+from quorum.streams.transports.kafka.faust.fetching import Fetch, OneWorker
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
+from quorum.streams.workers.feeds.window_processor import PartitionState, WindowProcessor
 from quorum.streams.workers.feeds.windows import Watermark, bar_windows
-from quorum.streams.workers.feeds.workers import PartitionState, Processor
 from tests.support.lake.processed.trades import AT, trade
 from tests.support.streams.windows import KEY, PLACE, quote, tick
 
 EVENTS: list[Event] = [*(tick(trade(KEY, n, n * NS_PER_MIN // 4)) for n in range(20)), quote(AT + 10**15)]
 
 
-def fetched(start: int, end: int, first: int | None = None) -> Fetched:
+def fetched(start: int, end: int, first: int | None = None) -> Fetch:
     """Return the records from `first`, or `start`, to `end`."""
     first = start if first is None else first
     records = [SimpleNamespace(offset=n, value=encode(EVENTS[n])) for n in range(first, end)]
-    return Fetched(TP("ticks", 0), 1, start, cast("Any", records), end)
+    return Fetch(TP("ticks", 0), 1, start, cast("Any", records), end)
 
 
 AT_THE_START = PartitionState(-1, Watermark(), 0, len(EVENTS))
 
 
-def begun(position: PartitionState = AT_THE_START, start: Any = "earliest") -> Processor:
-    return Processor("bars", bar_windows(), {PLACE: position}, start, clock=lambda: AT + 10**16)
+def begun(position: PartitionState = AT_THE_START, start: Any = "earliest") -> WindowProcessor:
+    return WindowProcessor("bars", bar_windows(), {PLACE: position}, start, clock=lambda: AT + 10**16)
 
 
-def process(processor: Processor, *fetches: Fetched) -> list[Event]:
-    results = [event for each in fetches for event in processor.process(PLACE, each)]
+def process(processor: WindowProcessor, *fetches: Fetch) -> list[Event]:
+    results = [event for each in fetches for event in processor.add_fetch(PLACE, each)]
     ends = dict(processor.next_offsets)
-    return [*results, *processor.set_ends(ends, ends)]
+    return [*results, *processor.set_end_offsets(ends, ends)]
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -51,9 +51,9 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
     topic: dict[PartitionId, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
     ends = dict.fromkeys(topic, 0)
 
-    def resume(offsets: Mapping[PartitionId, int], mark: Watermark) -> Processor:
+    def resume(offsets: Mapping[PartitionId, int], mark: Watermark) -> WindowProcessor:
         states = {place: PartitionState(offsets.get(place, -1), mark, 0, end) for place, end in ends.items()}
-        return Processor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
+        return WindowProcessor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
 
     processor = resume({}, Watermark())
     bars = list[Event]()
@@ -66,14 +66,14 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
         elif unsent and draw < 0.55:
             topic["ticks", len(topic)], ends = [], ends | {("ticks", len(topic)): 0}
         elif unsent and draw < 0.65:
-            processor = resume(*processor.to_commit())
+            processor = resume(*processor.resume_point())
         else:
             start = processor.next_offsets.setdefault(place, 0)
             end = random.randint(start, ends[place])
-            bars += processor.process(
-                place, Fetched(TP("ticks", 0), 1, start, cast("Any", topic[place][start:end]), end)
+            bars += processor.add_fetch(
+                place, Fetch(TP("ticks", 0), 1, start, cast("Any", topic[place][start:end]), end)
             )
-            bars += processor.set_ends(ends, ends) if processor.needs_ends else ()
+            bars += processor.set_end_offsets(ends, ends) if processor.needs_end_offsets else ()
     assert bars == process(begun(), fetched(0, len(EVENTS)))
 
 
@@ -92,7 +92,7 @@ def test_detects_a_missing_fetch() -> None:
 
 def test_accepts_offsets_without_records() -> None:
     processor = begun()
-    process(processor, fetched(0, 5), Fetched(TP("ticks", 0), 1, 5, (), 7), fetched(7, 9, first=8))
+    process(processor, fetched(0, 5), Fetch(TP("ticks", 0), 1, 5, (), 7), fetched(7, 9, first=8))
     assert processor.next_offsets == {PLACE: 9}
 
 
@@ -122,7 +122,7 @@ def members(app: Any, held: Mapping[str, bool]) -> dict[str, ConsumerProtocolMem
 
 @pytest.mark.parametrize("holder", ["a", "b", "c"])
 def test_one_worker_keeps_all_text_partitions(holder: str) -> None:
-    app = ProcessingPart(Kafka(), "sentiment", start="earliest").create_app()
+    app = WindowService(Kafka(), "sentiment", start="earliest").create_app()
     cluster = SimpleNamespace(partitions_for_topic=lambda _: {0, 1})
     assigned = OneWorker(app).assign(cast("Any", cluster), members(app, {name: name == holder for name in "abc"}))
     places = {name: {(topic, n) for topic, ns in each.assignment for n in ns} for name, each in assigned.items()}

@@ -50,7 +50,7 @@ def test_live_and_batch_produce_the_same_bars(drawn: list[tuple[str, int, int, f
     batch = [bars_of(table(trades), interval_ns) for interval_ns in INTERVALS.values()]
     expected = [event for built in batch for event in bar_events(built)]
     assert sorted(emitted, key=lambda event: event.id) == sorted(expected, key=lambda event: event.id)
-    assert windows.late == sum(by_hand(trades, interval_ns)[1] for interval_ns in INTERVALS.values())
+    assert windows.late_count == sum(by_hand(trades, interval_ns)[1] for interval_ns in INTERVALS.values())
     assert len({event.id for event in emitted}) == len(emitted)
 
 
@@ -64,12 +64,12 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
     cut = data.draw(st.integers(0, len(events)))
     first = bar_windows()
     emitted = feed(first, events[:cut])
-    position = first.first_needed(PLACE, cut)
-    mark = msgspec.json.decode(msgspec.json.encode(first.mark), type=Watermark)
+    position = first.first_needed_offset(PLACE, cut)
+    mark = msgspec.json.decode(msgspec.json.encode(first.watermark), type=Watermark)
     crashed = data.draw(st.integers(cut, len(events)))
     again = feed(first, events[cut:crashed], cut)  # published after the saved position, so repeated
     successor = bar_windows()
-    successor.mark = mark
+    successor.watermark = mark
     rest = feed(successor, events[position:], position)
     assert emitted + rest == complete
     assert rest[: len(again)] == again
@@ -77,7 +77,7 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
 
 def test_omits_an_interval_not_observed_from_its_start() -> None:
     windows = bar_windows()
-    windows.mark = Watermark(complete_from=AT + 30 * NS_PER_S)
+    windows.watermark = Watermark(complete_from=AT + 30 * NS_PER_S)
     emitted = feed(
         windows, [tick(trade(KEY, 1, 40 * NS_PER_S)), tick(trade(KEY, 2, 70 * NS_PER_S)), quote(AT + 10**13)]
     )
@@ -91,7 +91,7 @@ def test_a_text_counts_in_the_hour_of_its_observation() -> None:
     old = TweetPosted(id="t", key="BTC", occurred_at=AT - 10**15, observed_at=AT, author="ann", text="a great win")
     emitted = feed(windows, [old, quote(AT + 10**13)])
     assert [event.key for event in emitted] == ["BTC"] * len(LEXICONS)
-    assert windows.late == 0
+    assert windows.late_count == 0
 
 
 def test_a_trade_with_a_foreign_id_counts_once() -> None:

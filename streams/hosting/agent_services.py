@@ -1,0 +1,110 @@
+"""Runs each Faust agent of `streams/agents` as a service of Quorum's worker, in a Faust application of its own."""
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from faust.exceptions import ConsumerNotStarted
+
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import KafkaError
+from quorum.streams.agents import build_bars, measure_sentiment
+from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.agents.run_strategies import StrategyRole
+from quorum.streams.app import create_app
+from quorum.streams.ops.status import about_prices
+from quorum.streams.supervisor.restart_loop import Turns
+from quorum.streams.transports.kafka.faust.journal import JournalHandler
+from quorum.streams.transports.kafka.faust.running import FaustService
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.feeds.window_processor import FirstStart, WindowRole
+from quorum.streams.workers.feeds.windows import Windows
+
+
+class DeskService(FaustService):
+    """Runs the Faust agent `decide_orders`, for the role `desk`."""
+
+    def __init__(
+        self, kafka: Kafka, worker: str, books: Sequence[Book] = (), clock: Callable[[], int] = time.time_ns
+    ) -> None:
+        """`worker` is this worker's fixed name, or empty. `books` are those whose settings are not in the journal."""
+        self._role = DeskRole(kafka, books, clock)
+        handler = JournalHandler(kafka, self._role)
+        super().__init__(partial(create_app, kafka, "desk", desk=handler, worker=worker), handler)
+
+    def next_offsets(self) -> dict[int, int | None]:
+        """Return the next offset to process of each assigned journal partition; None before its first record.
+
+        Any thread may call this.
+        """
+        app = self.app
+        if app is None:
+            return {}
+        try:
+            assigned = [number for _topic, number in app.consumer.assignment()]
+        except ConsumerNotStarted:
+            return {}
+
+        started = self._role.partitions
+        return {number: started[number].next_offset if number in started else None for number in assigned}
+
+    def missing_prices(self) -> str:
+        """Describe which books of this desk lack prices; return "" if none does. Any thread may call this."""
+        descriptions = []
+        for number in self.next_offsets():
+            partition = self._role.partitions.get(number)
+            if partition is None:
+                continue
+            for book, value in partition.books_without_prices.copy().items():  # the desk's thread changes the original
+                descriptions.append(f"{book}: {about_prices(value)}")
+        return "; ".join(descriptions)
+
+    def restart(self, reason: str) -> None:
+        """End the Faust application with an error, so that the worker starts another. Any thread may call this.
+
+        A desk that is processing a record is not restarted: it would have to start again with that record.
+        """
+        app = self.app
+        if app is not None and self._role.is_idle:
+            asyncio.run_coroutine_threadsafe(app.crash(KafkaError(reason)), app.loop)
+
+
+class StrategyService(FaustService):
+    """Runs the Faust agent `run_strategies`, for the role `strategy` in a worker that has no sequencer."""
+
+    def __init__(self, kafka: Kafka, worker: str, clock: Callable[[], int] = time.time_ns) -> None:
+        """`worker` is this worker's fixed name, or empty."""
+        self._role = StrategyRole(kafka, clock)
+        handler = JournalHandler(kafka, self._role)
+        super().__init__(partial(create_app, kafka, "strategy", strategies=handler, worker=worker), handler)
+
+    def turns(self) -> Turns:
+        """Run the application, and end the strategies' processes however it ends."""
+        try:
+            yield from super().turns()
+        finally:
+            self._role.close()
+
+
+class WindowService(FaustService):
+    """Runs the Faust agent `build_bars` or `measure_sentiment`, for the role `bars` or `sentiment`."""
+
+    def __init__(
+        self,
+        kafka: Kafka,
+        role: WindowRole,
+        *,
+        worker: str = "",
+        start: FirstStart,
+        windows: Callable[[], Windows] | None = None,
+    ) -> None:
+        """`start` is where the role begins on its first run. `windows` replaces the role's usual time windows."""
+        group = f"{role}-positions"
+        if role == "bars":
+            handler = build_bars.make_handler(kafka, group=group, start=start, windows=windows)
+            create = partial(create_app, kafka, group, worker=worker, bars=handler)
+        else:
+            handler = measure_sentiment.make_handler(kafka, group=group, start=start, windows=windows)
+            create = partial(create_app, kafka, group, worker=worker, sentiment=handler)
+        super().__init__(create, handler)

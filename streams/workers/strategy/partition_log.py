@@ -1,0 +1,63 @@
+"""How strategies reach Kafka: they read a partition of `journal`, and write to `targets` and to their snapshots."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.operations import StateSaved
+from quorum.schemas.events.targets import TargetsStated
+from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
+from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.records import entries_of
+from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED
+from quorum.streams.workers.desk.snapshots import Snapshots, restore
+from quorum.streams.workers.strategy.worker import BookStrategy, JournalBatch
+
+
+class PartitionLog:
+    """The `StrategyLog` on Kafka: reads one journal partition, and writes its strategies' targets and snapshots."""
+
+    def __init__(self, kafka: Kafka, partition: int, clock: Callable[[], int]) -> None:
+        self._kafka = kafka
+        self._partition = partition
+        self._clock = clock
+        self._snapshots = Snapshots(kafka)
+
+    @cached_property
+    def _publisher(self) -> KafkaPublisher:
+        """The publisher of `targets`, which connects only when a strategy has an answer."""
+        return KafkaPublisher(self._kafka, self._clock)
+
+    def restore(self, strategies: Mapping[str, BookStrategy]) -> Mapping[str, int]:
+        """Restore each book's strategy from its newest sound snapshot. Return the offsets to resume from, by book."""
+        return restore(self._kafka, self._partition, strategies, topic=STRATEGY_STATES)
+
+    def read(self, start: int) -> Iterator[JournalBatch]:
+        """Yield the journal from the offset `start` to its present end."""
+        for message in read_back(self._kafka, JOURNAL, self._partition, start):
+            yield JournalBatch(entries_of(message), (message.offset() or 0) + 1)
+
+    def publish(self, answers: Sequence[Event]) -> None:
+        """Send answers to `targets` without waiting. Raises KafkaError if the broker has refused an earlier one."""
+        for answer in answers:
+            self._publisher.send(answer)
+        if answers:  # or the publisher would connect without need
+            self._publisher.poll()
+        self._snapshots.poll()
+
+    def copy(self, answers: Sequence[Event]) -> None:
+        """Show the readers of `targets` answers that are in the journal already. The sequencer skips these copies."""
+        for answer in answers:
+            is_empty = type(answer) is TargetsStated and not answer.targets
+            if not is_empty:
+                self._publisher.send(answer, (ALREADY_JOURNALED, b""), is_watched=False)
+
+    def save(self, saved: StateSaved, offset: int) -> None:
+        """Send a snapshot without waiting, with the journal offset to resume from."""
+        self._snapshots.save(saved, offset)
+
+    def close(self) -> None:
+        """Wait briefly for the delivery of the snapshots."""
+        self._snapshots.finish()

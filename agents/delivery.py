@@ -101,7 +101,7 @@ def apply_consensus(desk: Desk, vote: ConsensusReached) -> None:
 
 def apply_booking(desk: Desk, event: Booking) -> None:
     """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the goal."""
-    if accounts.is_repeated(desk, event):
+    if not accounts.remember_if_new(desk, event):
         breakers.on_repeat(desk, event)
         return
     if not breakers.allows_booking(desk, event):

@@ -21,15 +21,15 @@ class OrderIntent(Struct, gc=False):
     stop: PriceLevel | None
     take_profit: PriceLevel | None
 
-    limit: Decimal | None = None
-    """The limit that the book's `execution.style` gives an entry at the market."""
+    style_limit: Decimal | None = None
+    """The limit price that the book's `execution.style` gives an entry at the market."""
     routes: tuple[Route, ...] = ()
     """The venues that were compared, if the symbol is routed."""
-    proposal: str = ""
-    """Id of its `TradeProposed`, once there is one."""
+    proposal_id: str = ""
+    """The id of the entry's `TradeProposed`, once there is one."""
     max_cost: Decimal | None = None
     """For a purchase without a loan: its share of the cash, in the book's currency."""
-    passed: list[Checked] = []
-    """The checks that it has passed so far."""
-    deferral: Deferral | None = None
-    """Why its instrument was held back at the decision before."""
+    passed_checks: list[Checked] = []
+    """The checks that the entry has passed so far, for the log."""
+    previous_deferral: Deferral | None = None
+    """Why the instrument's entries were deferred at the decision before, if they were."""

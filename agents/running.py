@@ -124,7 +124,7 @@ class RunningBook:
             desk = new_desk(book, request.observed_at)
             advance_to(desk, request)
             desk.authority.remember(request)
-            orders.note_executor(desk, request)
+            orders.detect_outside_executor(desk, request)
             agenda.mark_all_dirty(desk)
         elif request.file and settings_of(book) == settings_of(old_desk.book):
             return (changed,)  # only the file is new, so working orders stay

@@ -61,7 +61,7 @@ def with_new_settings(old_desk: Desk, book: Book) -> Desk:
             else:
                 board.reopen(desk, instrument)
         conversions.find_trading_listings(desk)
-        reviews.scale_again(desk)
+        reviews.rescale_weights(desk)
 
         # A strategy that was replaced opens nothing more. Its positions stay until the new one answers.
         if strategy_settings(old_book) != strategy_settings(book):

@@ -195,7 +195,7 @@ def decide(desk: Desk) -> None:
 
     # 4. An entry that rests at the venue must still fit the limits.
     if not desk.bars_due_at:
-        for instrument in risk.oversized(desk):
+        for instrument in risk.review_working_entries(desk):
             orders.cancel_entries(desk, instrument, NO_LONGER_FITS)
             intents[instrument] = []
 
@@ -250,7 +250,7 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
     intents = orders.reconcile_entries(desk, instrument)
     orders.reconcile_protection(desk, instrument)
     if instrument.deferral and not intents:
-        risk.end_wait(desk, instrument)
+        risk.end_deferral(desk, instrument)
     if not (intents and is_up_to_date):
         return []
     return risk.route(desk, instrument, intents) if instrument.is_routed else intents
@@ -282,10 +282,10 @@ def move_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     if stop == trade.stop:
         return
 
-    is_allowed = goals.is_tighter(trade, stop) or risk.allows_wider_stop(desk, instrument, trade, stop)
-    if is_allowed:
+    outcome = "approved" if goals.is_tighter(trade, stop) else risk.review_wider_stop(desk, instrument, trade, stop)
+    if outcome == "approved":
         goals.move_stop(instrument, trade, stop)
-    elif is_allowed is not None:  # None means that the user's risk checks have yet to answer
+    elif outcome == "rejected":  # otherwise the user's risk file has yet to answer
         goals.keep_stop(trade)
 
 
@@ -308,10 +308,10 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
         if screening.rejection is None and goals.needs_sizing(desk, instrument):
             screening.rejection = goals.size_entries(desk, instrument, equity)
             sized_entries = orders.reconcile_entries(desk, instrument)
-        checked_intents += risk.check(desk, instrument, sized_entries, screening)
+        checked_intents += risk.check_entries(desk, instrument, sized_entries, screening)
 
     # Each order is placed before the next entry is approved, because it uses up headroom.
-    for intent, approval in risk.approve(desk, checked_intents, equity):
+    for intent, approval in risk.approve_entries(desk, checked_intents, equity):
         orders.place_entry(desk, intent, approval)
 
 

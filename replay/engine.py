@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from quorum.agents.accounts.stage import next_mark_at
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.orders.reconciliation import awaits_own_exit
+from quorum.agents.orders.reconciliation import awaits_exit_before_reentry
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, end_of_bulk, skip_bars, skip_ticks
 from quorum.agents.state.snapshot import NEVER
@@ -389,7 +389,7 @@ class Engine:
         return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
 
     def _awaits_own_exit(self) -> bool:
-        return any(map(awaits_own_exit, map(self.desk.instruments.__getitem__, self.desk.active)))
+        return any(map(awaits_exit_before_reentry, map(self.desk.instruments.__getitem__, self.desk.active)))
 
     @property
     def _sees_opens(self) -> bool:

@@ -2,7 +2,7 @@
 
 Receives:  fills, funding payments, adjustments of a position, and corporate actions.
 Owns:      `state/accounts.py`, and each instrument's position.
-Emits:     `PositionChanged` and `EquityMarked`.
+Emits:     `PositionChanged` and `EquityMarked`. A *mark* values the book at the last prices.
 
 In each currency, cash equals starting cash + realized PnL - fees - the cost of the open positions, to the last digit.
 A position that was bought with exchanged cash has its cost in the book's currency; see docs/markets.md.
@@ -14,12 +14,12 @@ from typing import Any
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.accounts import Balance, Purchase
+from quorum.agents.state.accounts import Accounts, Balance, Purchase
 from quorum.agents.state.recent_ids import REMEMBERED_FILLS
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.position import change_position
-from quorum.ledger.rates import converted
+from quorum.ledger.rates import Rates, converted
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import checksum_of
@@ -28,44 +28,47 @@ from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled
 
 AVERAGE = Context(prec=20, rounding=CONTEXT.rounding)
-"""For average prices: with 20 digits, the average times the quantity gives the cost to the cent."""
+"""The precision of average prices. With 20 digits, the average times the quantity gives the cost to the cent."""
 
 
-def is_repeated(desk: Desk, event: Booking) -> bool:
-    """Return whether a fill or a payment has been seen before, and remember it."""
-    seen = desk.accounts.fills if type(event) is OrderFilled else desk.accounts.payments
-    if event.id in seen.booked:
-        return True
-    seen.add(event)
+def remember_if_new(desk: Desk, event: Booking) -> bool:
+    """Remember the id of a fill or a payment, so that it is booked only once. Return whether it is new."""
+    recent = desk.accounts.fills if type(event) is OrderFilled else desk.accounts.payments
+    if event.id in recent.booked:
+        return False
+    recent.add(event)
 
-    # The simulated exchange never gives two fills one id.
+    # An outside executor might give two different fills one id, which their checksums reveal.
     if not desk.is_simulated:
         checksums = desk.accounts.checksums
         checksums[event.id] = checksum_of(event)
-        if len(checksums) > 2 * REMEMBERED_FILLS:
-            del checksums[next(iter(checksums))]
-    return False
+        if len(checksums) > 2 * REMEMBERED_FILLS:  # room for as many payments as fills
+            oldest_id = next(iter(checksums))
+            del checksums[oldest_id]
+    return True
 
 
 def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | None:
     """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
+    # A payment changes no position, and is a realized loss.
     if isinstance(event, FundingPaid):
-        paid = event.amount
-        return _settle(desk, instrument, event, event.id, paid, -paid, ZERO, event.reason or "funding")
+        reason = event.reason or "funding"
+        return _settle(desk, instrument, event, event.id, event.amount, realised=-event.amount, reason=reason)
 
     if isinstance(event, OrderFilled):
-        change = event.quantity if event.side == "buy" else -event.quantity
+        signed_quantity = event.quantity if event.side == "buy" else -event.quantity
         fee = event.fee
-        reason = None
+        adjustment_reason = None
         instrument.filled_at = max(instrument.filled_at, event.occurred_at)
-    else:  # an adjustment, whose quantity has a sign
-        change = event.quantity
+    else:  # an adjustment, such as a write-off
+        signed_quantity = event.quantity
         fee = ZERO
-        reason = event.reason
+        adjustment_reason = event.reason
 
-    paid = change * event.price * instrument.spec.multiplier
-    realised = change_position(instrument.position, change, paid)
-    return _settle(desk, instrument, event, event.order or event.id, paid, realised, fee, reason)
+    cash_paid = signed_quantity * event.price * instrument.spec.multiplier
+    realised = change_position(instrument.position, signed_quantity, cash_paid)
+    order_id = event.order or event.id
+    return _settle(desk, instrument, event, order_id, cash_paid, realised=realised, fee=fee, reason=adjustment_reason)
 
 
 def book_corporate_action(desk: Desk, instrument: InstrumentState, action: CorporateActionApplied) -> Decimal | None:
@@ -73,25 +76,27 @@ def book_corporate_action(desk: Desk, instrument: InstrumentState, action: Corpo
 
     A dividend counts as realized PnL. Shares that are cashed out count as sold without a fee.
     """
-    if not action.held:
+    had_position = action.held != 0
+    if not had_position:
         return None
     realised = book_action(instrument.position, action)
-    return _settle(desk, instrument, action, action.id, -action.cash, realised, ZERO, action.action)
+    return _settle(desk, instrument, action, action.id, -action.cash, realised=realised, reason=action.action)
 
 
 def _settle(
     desk: Desk,
     instrument: InstrumentState,
     event: Event,
-    order: str,
-    paid: Decimal,
+    order_id: str,
+    cash_paid: Decimal,
+    *,
     realised: Decimal,
-    fee: Decimal,
+    fee: Decimal = ZERO,
     reason: Booked | None,
 ) -> Decimal | None:
-    """Book cash, PnL and fee, and emit `PositionChanged`. If that ends a round trip, return its PnL after fees.
+    """Book cash, realized PnL and a fee, and emit `PositionChanged`. If that ends a round trip, return its net PnL.
 
-    `paid`, `realised` and `fee` are in the instrument's quote currency, unless a payment names its own.
+    The amounts are in the instrument's quote currency, unless a funding payment names another.
     """
     accounts = desk.accounts
     if type(event) is FundingPaid and event.currency:
@@ -99,14 +104,15 @@ def _settle(
     else:
         currency = desk.rates.foreign.get(instrument.index, "")
 
-    # Only foreign currencies have a balance. The totals are in the book's own currency.
+    # Only foreign currencies have a balance. The totals are in the book's currency.
     rate = None
     if currency in accounts.balances:
-        stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
-        rate = plain(stated or desk.rates.of(currency, valuation.pair_prices(desk)))
-        realised, fee = _pay_abroad(desk, instrument, currency, rate, paid, realised, fee)
+        # A fill's rate is preferred to the present one, because the book may learn of the fill a bar later.
+        fill_rate = event.rate if type(event) is OrderFilled else None
+        rate = plain(fill_rate or desk.rates.of(currency, valuation.pair_prices(desk)))
+        realised, fee = _settle_in_foreign_currency(desk, instrument, currency, rate, cash_paid, realised, fee)
     else:
-        accounts.cash -= paid + fee
+        accounts.cash -= cash_paid + fee
     accounts.realised += realised
     accounts.fees += fee
 
@@ -115,96 +121,123 @@ def _settle(
     request_mark(desk)
 
     position = instrument.position
-    units = position.quantity * instrument.spec.multiplier
-    changed = desk.emit(
+    underlying_quantity = position.quantity * instrument.spec.multiplier
+    average_price = plain(AVERAGE.divide(position.cost, underlying_quantity)) if underlying_quantity != 0 else ZERO
+    currency_fields = _currency_fields(accounts, desk.rates.home, instrument.name, rate) if accounts.balances else {}
+    position_changed = desk.emit(
         PositionChanged,
         instrument.name,
         event.id,
         instrument=instrument.name,
-        order=order,
+        order=order_id,
         quantity=plain(position.quantity),
-        average_price=plain(AVERAGE.divide(position.cost, units)) if units else ZERO,
+        average_price=average_price,
         realised_pnl=plain(realised),
         fee=plain(fee),
         cash=plain(valuation.cash(desk)),
         total_realised_pnl=plain(accounts.realised),
         total_fees=plain(accounts.fees),
         reason=reason,
-        **(_currencies(desk, instrument, rate) if accounts.balances else {}),
+        **currency_fields,
     )
-    return instrument.round_trip.book(changed)
+    return instrument.round_trip.book(position_changed)
 
 
-def _pay_abroad(
+def _settle_in_foreign_currency(
     desk: Desk,
     instrument: InstrumentState,
     currency: str,
     rate: Decimal,
-    paid: Decimal,
-    realised: Decimal,
-    fee: Decimal,
+    cash_paid: Decimal,
+    foreign_realised: Decimal,
+    foreign_fee: Decimal,
 ) -> tuple[Decimal, Decimal]:
-    """Book a payment in a foreign currency at `rate`. Return the PnL and the fee in the book's currency."""
+    """Book a payment in a foreign currency. Return its realized PnL and its fee in the book's currency, at `rate`."""
     accounts = desk.accounts
-    before = desk.accounts.balances[currency]
-    exchanged, gain = _exchange(desk, instrument, rate)
-    cash = before.cash + exchanged - paid - fee
-    earned = realised - fee
+    old_balance = accounts.balances[currency]
+    foreign_cash_bought, gain_on_rate = _exchange_cash_for_position(accounts, desk.rates, instrument, rate)
+    foreign_cash = old_balance.cash + foreign_cash_bought - cash_paid - foreign_fee
+    foreign_net_pnl = foreign_realised - foreign_fee
 
-    realised = converted(realised, rate) + gain
-    fee = converted(fee, rate)
+    realised = converted(foreign_realised, rate) + gain_on_rate
+    fee = converted(foreign_fee, rate)
 
-    # With `foreign_cash: exchange`, the net PnL moves to the book's currency at once. Otherwise it stays abroad, and
-    # the balance notes it in both currencies: as `earned` in the foreign one, and as `booked` in the book's.
+    # With `foreign_cash: exchange`, the net PnL moves to the book's currency at once. Otherwise it stays abroad.
     if desk.rates.exchanges:
         accounts.cash += realised - fee
-        accounts.balances[currency] = Balance(cash - earned)
+        accounts.balances[currency] = Balance(foreign_cash - foreign_net_pnl)
     else:
         accounts.balances[currency] = Balance(
-            cash, before.net_pnl + earned, before.net_pnl_in_book_currency + realised - fee
+            cash=foreign_cash,
+            net_pnl=old_balance.net_pnl + foreign_net_pnl,
+            net_pnl_in_book_currency=old_balance.net_pnl_in_book_currency + realised - fee,
         )
     return realised, fee
 
 
-def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[Decimal, Decimal]:
-    """Exchange cash for the change in a foreign position's cost, unless that is financed in its own currency.
+def _exchange_cash_for_position(
+    accounts: Accounts, rates: Rates, instrument: InstrumentState, rate: Decimal
+) -> tuple[Decimal, Decimal]:
+    """Buy or sell foreign cash to match the change in a foreign position's cost, unless a foreign loan finances it.
 
     Return the foreign amount bought (negative if sold), and the realized gain on the rate in the book's currency.
     """
-    if instrument.index not in desk.rates.bought_outright:
+    if instrument.index not in rates.bought_outright:
         return ZERO, ZERO
-    before = desk.accounts.purchases.pop(instrument.name, Purchase())
-    cost = instrument.position.cost - desk.rates.financed(instrument.index, instrument.position)
-    after, gain = before.resized(cost, rate)
-    if after.foreign_cost:
-        desk.accounts.purchases[instrument.name] = after
-    desk.accounts.cash -= after.cost_in_book_currency - before.cost_in_book_currency
-    return after.foreign_cost - before.foreign_cost, gain
+    old = accounts.purchases.pop(instrument.name, Purchase())
+    unfinanced_cost = instrument.position.cost - rates.financed(instrument.index, instrument.position)
+    new, gain_on_rate = old.resized(unfinanced_cost, rate)
+    if new.foreign_cost != 0:
+        accounts.purchases[instrument.name] = new
+
+    accounts.cash -= new.cost_in_book_currency - old.cost_in_book_currency
+    return new.foreign_cost - old.foreign_cost, gain_on_rate
 
 
-def _currencies(desk: Desk, instrument: InstrumentState, rate: Decimal | None) -> dict[str, Any]:
+def _currency_fields(
+    accounts: Accounts, book_currency: str, instrument_name: str, rate: Decimal | None
+) -> dict[str, Any]:
     """Return the fields of `PositionChanged` that only a book with several currencies has."""
-    accounts = desk.accounts
-    purchase = desk.accounts.purchases.get(instrument.name)
-    cash = {desk.rates.home: accounts.cash} | {currency: each.cash for currency, each in accounts.balances.items()}
+    cash_by_currency = {book_currency: accounts.cash}
+    cash_by_currency |= {currency: balance.cash for currency, balance in accounts.balances.items()}
+
+    # This is the average exchange rate at which the position was paid for.
+    purchase = accounts.purchases.get(instrument_name)
+    entry_rate = plain(AVERAGE.divide(purchase.cost_in_book_currency, purchase.foreign_cost)) if purchase else None
     return {
         "rate": rate,
-        "balances": {currency: plain(cash[currency]) for currency in sorted(cash)},
-        "entry_rate": purchase and plain(AVERAGE.divide(purchase.cost_in_book_currency, purchase.foreign_cost)),
+        "balances": {currency: plain(cash_by_currency[currency]) for currency in sorted(cash_by_currency)},
+        "entry_rate": entry_rate,
     }
 
 
-def next_mark_at(desk: Desk) -> int:
-    """Return the time, in ns, from which a clock event marks equity: the next multiple of `mark_every_min` minutes."""
+def on_settings(desk: Desk, old: Book) -> None:
+    """Apply new settings: deposit or withdraw the difference in `cash`, and add a balance for each new currency."""
     accounts = desk.accounts
-    if accounts.wants_mark:
+    accounts.cash += desk.book.cash - old.cash
+    accounts.balances = dict.fromkeys(desk.rates.foreign.values(), Balance()) | accounts.balances
+
+    # With another interval, the next clock event schedules the equity marks anew.
+    if old.mark_every_min != desk.book.mark_every_min:
+        accounts.mark_at = 0
+        accounts.wants_mark = True
+
+
+# Marking equity to market
+
+
+def next_mark_at(desk: Desk) -> int:
+    """Return the time from which a clock event marks equity to market: the next multiple of `mark_every_min`."""
+    accounts = desk.accounts
+    if accounts.wants_mark:  # its timer is already set
         return accounts.mark_at
-    every = desk.book.mark_every_min * NS_PER_MIN
-    return max(accounts.mark_at, -(-desk.now // every) * every)
+    interval_ns = desk.book.mark_every_min * NS_PER_MIN
+    now_rounded_up = -(-desk.now // interval_ns) * interval_ns
+    return max(accounts.mark_at, now_rounded_up)
 
 
 def request_mark(desk: Desk) -> None:
-    """Set a timer for the next equity mark.
+    """Set a timer for the next time at which equity is marked to market, unless one is set.
 
     A backtest asks for few marks, because its equity follows from the prices until something is booked again.
     """
@@ -216,45 +249,37 @@ def request_mark(desk: Desk) -> None:
 
 
 def on_timer(desk: Desk) -> bool:
-    """Mark equity if that is due, and return whether it was."""
-    is_due = desk.now >= next_mark_at(desk)
-    if is_due:
-        _mark_equity(desk)
-    return is_due
-
-
-def on_settings(desk: Desk, old: Book) -> None:
-    """Deposit or withdraw the difference in the setting `cash`, and mark equity at the new interval."""
+    """Mark equity to market if that is due, and schedule the next mark. Return whether it was due."""
     accounts = desk.accounts
-    accounts.cash += desk.book.cash - old.cash
-    accounts.balances = dict.fromkeys(desk.rates.foreign.values(), Balance()) | accounts.balances
-    if old.mark_every_min != desk.book.mark_every_min:
-        accounts.mark_at = 0
-        accounts.wants_mark = True
+    if desk.now < next_mark_at(desk):
+        return False
 
-
-def _mark_equity(desk: Desk) -> None:
-    """Emit the account's equity, and set the time of the next mark.
-
-    While `mark_at` is 0, as at the first clock event or after a change of the interval, only that time is set.
-    """
-    accounts = desk.accounts
-    if accounts.mark_at:
-        cash = valuation.cash(desk)
-        values = [valuation.position_value(desk, desk.instruments[name]) for name in desk.active]
-        equity = sum(values, cash)
-        desk.emit(
-            EquityMarked,
-            desk.book.name,
-            desk.cause,
-            equity=plain(equity),
-            cash=plain(cash),
-            unrealised_pnl=plain(equity - desk.book.cash - accounts.realised + accounts.fees),
-            realised_pnl=plain(accounts.realised),
-            fees=plain(accounts.fees),
-            gross_exposure=plain(sum(map(abs, values), ZERO)),
-        )
-
-    every = desk.book.mark_every_min * NS_PER_MIN
-    accounts.mark_at = (desk.now // every + 1) * every
+    # The first clock event, and the first after a change of the interval, only begins the schedule.
+    if accounts.mark_at > 0:
+        _emit_equity(desk)
+    interval_ns = desk.book.mark_every_min * NS_PER_MIN
+    accounts.mark_at = (desk.now // interval_ns + 1) * interval_ns
     accounts.wants_mark = False
+    return True
+
+
+def _emit_equity(desk: Desk) -> None:
+    """Emit the book's equity at the last prices, with its cash, PnL, fees and exposure."""
+    accounts = desk.accounts
+    cash = valuation.cash(desk)
+    position_values = [valuation.position_value(desk, desk.instruments[name]) for name in desk.active]
+    equity = sum(position_values, cash)
+
+    # Whatever the starting cash, the realized PnL and the fees do not explain is unrealized.
+    unrealised = equity - desk.book.cash - accounts.realised + accounts.fees
+    desk.emit(
+        EquityMarked,
+        desk.book.name,
+        desk.cause,
+        equity=plain(equity),
+        cash=plain(cash),
+        unrealised_pnl=plain(unrealised),
+        realised_pnl=plain(accounts.realised),
+        fees=plain(accounts.fees),
+        gross_exposure=plain(sum(map(abs, position_values), ZERO)),
+    )

@@ -1,1 +1,1 @@
-"""What operators can do to a running book. `agent` lists the commands; see docs/live.md."""
+"""What operators can do to a running book. `stage.py` lists the commands; see docs/live.md."""

@@ -1,4 +1,4 @@
-"""Follows the operators' commands that halt a book, resume it or change its limits."""
+"""Carries out the operators' commands that halt a book, resume it or change its limits."""
 
 import msgspec
 
@@ -9,6 +9,7 @@ from quorum.agents.goals import progress, sources
 from quorum.agents.orders import stage as orders
 from quorum.agents.policy.setting_changes import limits_with
 from quorum.agents.risk import approvals, reviews
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -25,30 +26,29 @@ def pause(desk: Desk, command: BookPaused) -> None:
 
 
 def kill(desk: Desk, command: KillSwitchPulled) -> None:
-    """Close all positions, and keep the book flat."""
+    """Carry out the kill switch: have all positions closed, cancel the pending approvals, and keep the book flat."""
     board.impose(desk, "kill switch", "close")
     desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
     for instrument in desk.instrument_list:
-        approvals.end_all(desk, instrument, "kill switch")
+        approvals.cancel_all(desk, instrument, "kill switch")
         orders.on_kill(instrument)
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
-    """Carry out an operator's resume: end a pause, or else end a kill and reset the tripped breakers.
-
-    A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
-    """
+    """Carry out an operator's resume: end a pause, or else end a kill and reset the open breakers."""
     text = f"resumed by {command.operator}: {command.reason}"
+
+    # A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
     restrictions = desk.breakers.restrictions
-    ends_pause = "paused" in restrictions and "kill switch" not in restrictions
-    tripped = board.tripped(desk)
-    if ends_pause and tripped:
+    is_only_paused = "paused" in restrictions and "kill switch" not in restrictions
+    open_breakers = board.tripped(desk)
+    if is_only_paused and open_breakers:
         board.lift(desk, "paused")
-        names = ", ".join(tripped)
+        names = ", ".join(open_breakers)
         desk.alert("warning", f"the pause has ended, but not the breaker {names}; resume again to reset it; {text}")
         return
 
-    # Only a breaker that is reset starts its measurement again.
+    # An open breaker starts its measurement again, or it would trip at once. The others keep theirs.
     losses.restart_tripped(desk)
     for instrument in desk.instrument_list:
         if "fast_move" in instrument.restrictions:
@@ -65,49 +65,53 @@ def resume(desk: Desk, command: BookResumed) -> None:
 
 
 def change_limits(desk: Desk, command: RulesChanged) -> None:
-    """Apply an operator's change of risk limits, or raise an alert if it is not allowed.
-
-    Open entry orders are canceled, so that those still wanted are sized and checked again under the new limits.
-    """
-    changes = dict(sorted((desk.changed_limits | command.changes).items()))
+    """Apply an operator's change of risk limits on top of the earlier ones, or refuse it with an alert."""
+    all_changes = dict(sorted((desk.changed_limits | command.changes).items()))
     try:
-        _check_size(desk, command.changes)
-        desk.change_limits(changes)
+        _check_order_pct(desk.book, command.changes, desk.now)
+        desk.change_limits(all_changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"rules not changed: {error}")
         return
 
-    listed = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
-    desk.alert("info", f"limits changed by {command.operator}: {listed}{command.reason and f' ({command.reason})'}")
+    new_values = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
+    reason = f" ({command.reason})" if command.reason else ""
+    desk.alert("info", f"limits changed by {command.operator}: {new_values}{reason}")
+
+    # Working entries are canceled, so that those still wanted are sized and checked again under the new limits.
     for instrument in desk.instrument_list:
         orders.cancel_entries(desk, instrument, "new limits")
         progress.size_again(instrument)
-    reviews.scale_again(desk)
+    reviews.rescale_weights(desk)
     agenda.mark_all_dirty(desk)
 
 
 def propose_limits(desk: Desk, command: RulesProposed) -> None:
-    """Alert the operators that new risk limits were proposed.
-
-    The proposer's reason is left out: a model may have written it, and the alert contains a command to run.
-    """
+    """Alert the operators to proposed risk limits, with the command that would apply them. Nothing changes yet."""
     if not desk.book.risk.manual_trades:
         desk.refuse("the book accepts no proposals; set `risk.manual_trades: true`")
         return
+
+    # A proposal that the book would refuse as a command is not passed on.
     try:
-        _check_size(desk, command.changes)
+        _check_order_pct(desk.book, command.changes, desk.now)
         limits_with(desk.book.risk, desk.changed_limits | command.changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"nothing was proposed: {error}")
         return
-    changes = " ".join(f"{name}={value:g}" for name, value in sorted(command.changes.items()))
-    now = ", ".join(f"{name} {getattr(desk.limits, name)}" for name in sorted(command.changes))
-    to_run = f"quorum control limits {desk.book.name} {changes} --reason WHY"
-    desk.alert("warning", f"{command.operator} proposes to change {now}; if you agree, run `{to_run}`")
+
+    # The proposer's reason is left out: a model may have written it, and the alert contains a command to run.
+    arguments = " ".join(f"{name}={value:g}" for name, value in sorted(command.changes.items()))
+    present_values = ", ".join(f"{name} {getattr(desk.limits, name)}" for name in sorted(command.changes))
+    command_line = f"quorum control limits {desk.book.name} {arguments} --reason WHY"
+    desk.alert("warning", f"{command.operator} proposes to change {present_values}; if you agree, run `{command_line}`")
 
 
-def _check_size(desk: Desk, changes: dict[str, float]) -> None:
-    """Raise ValidationError for a size above an equal share. Unlike a limit, an `order_pct` of null is not off."""
-    share = desk.book.equal_share_pct(desk.now)
-    if desk.book.risk.order_pct is None and changes.get("order_pct", 0.0) > share:
-        raise msgspec.ValidationError(f"the book lets order_pct rise to {share:g} at most")
+def _check_order_pct(book: Book, changes: dict[str, float], now: int) -> None:
+    """Raise ValidationError if an operator would raise `order_pct` above its default, an equal share per symbol.
+
+    It needs this check because, unlike a limit, an `order_pct` of null is not off.
+    """
+    equal_share_pct = book.equal_share_pct(now)
+    if book.risk.order_pct is None and changes.get("order_pct", 0.0) > equal_share_pct:
+        raise msgspec.ValidationError(f"the book lets order_pct rise to {equal_share_pct:g} at most")

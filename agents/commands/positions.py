@@ -10,63 +10,68 @@ from quorum.schemas.events.execution import ReleaseRequested
 
 
 def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether re-entry is blocked until a new signal, because the last trade was stopped out or
-    otherwise ended.
-    """
+    """Return whether a flat instrument needs a new signal to enter again, as after its last trade was stopped out."""
     signal = instrument.signal
-    trading = instrument.routed_listing
-    if trading.goal.request or trading.position_with_entries(1) or trading.position_with_entries(-1):
+    listing = instrument.routed_listing
+    if listing.goal.request or listing.position_with_entries(1) or listing.position_with_entries(-1):
         return False
 
-    # There are two locks: a book that needs votes awaits a new one, or the strategy's target is locked out.
-    awaits_vote = signal.locked_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
-    return bool(awaits_vote or (signal.stated and signal.stated.is_locked_out and trading.ending.side))
+    # There are two locks: a book that needs a vote for each entry awaits a new one, or the strategy's target is locked
+    # out until the strategy changes sides.
+    needs_votes = desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    awaits_vote = needs_votes and signal.locked_side != 0
+    is_target_locked_out = signal.stated is not None and signal.stated.is_locked_out
+    has_signal_ended = listing.ending.side != 0
+    return awaits_vote or (is_target_locked_out and has_signal_ended)
 
 
-def unlock(desk: Desk, event: UnlockRequested) -> None:
+def unlock(desk: Desk, command: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
-    lead = desk.instruments[event.instrument].primary if event.instrument in desk.instruments else None
-    objection = _objection(desk, lead, event)
-    if objection or lead is None:
-        desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
+    instrument = desk.instruments.get(command.instrument)
+    primary = instrument.primary if instrument else None
+    reason = _why_not_unlockable(desk, primary, command)
+    if reason or primary is None:
+        desk.refuse(f"nothing was unlocked for {command.operator}: {reason}")
         return
-    desk.alert("info", f"{event.operator} lets the strategy enter {event.instrument} again without a new signal")
-    manual.unlock(desk, lead.routed_listing)
+    desk.alert("info", f"{command.operator} lets the strategy enter {command.instrument} again without a new signal")
+    manual.unlock(desk, primary.routed_listing)
 
 
-def _objection(desk: Desk, instrument: InstrumentState | None, event: UnlockRequested) -> str:
-    """Return why an instrument cannot be unlocked, or an empty string if it can."""
+def _why_not_unlockable(desk: Desk, instrument: InstrumentState | None, command: UnlockRequested) -> str:
+    """Return why an operator cannot let the strategy re-enter an instrument, or an empty string if they can."""
     if instrument is None:
-        return not_traded(desk, event.instrument)
-    if is_old(event):  # it could lift the lock of a later stop
+        return unknown_instrument_message(desk, command.instrument)
+    if is_old(command):  # it could lift the lock of a later stop
         return TOO_OLD
     if instrument.goal.request:
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
 
-    # A reversal whose entry was refused is locked out while the old position is still held.
-    ending = instrument.routed_listing.ending
-    is_reversal_locked = ending.why == "refused" and instrument.routed_listing.position_on(-ending.side)
+    # A reversal whose entry was rejected is locked out although the old position is still open.
+    listing = instrument.routed_listing
+    signal_end = listing.ending
+    is_reversal_locked = signal_end.why == "refused" and listing.position_on(-signal_end.side) != 0
     if is_reversal_locked or is_locked(desk, instrument):
         return ""
-    return f"no lock keeps the strategy out of {event.instrument}"
+    return f"no lock keeps the strategy out of {command.instrument}"
 
 
-def not_traded(desk: Desk, instrument: str) -> str:
+def unknown_instrument_message(desk: Desk, instrument_name: str) -> str:
     """Return the error message for a command that names an instrument which the book does not trade."""
-    return f"the book does not trade {instrument}; it trades {', '.join(desk.instruments)}"
+    return f"the book does not trade {instrument_name}; it trades {', '.join(desk.instruments)}"
 
 
-def write_off(desk: Desk, event: WriteOffRequested) -> None:
+def write_off(desk: Desk, command: WriteOffRequested) -> None:
     """Ask the executor to remove a position from the accounts without trading. It stays until the executor confirms."""
-    key = event.instrument
-    instrument = desk.instruments.get(event.instrument)
+    name = command.instrument
+    instrument = desk.instruments.get(name)
     if instrument is None:
-        desk.refuse(not_traded(desk, key))
+        desk.refuse(unknown_instrument_message(desk, name))
     elif not desk.book.accounts:
-        desk.refuse(f"the book trades on paper; send one more price of {key} to close it there")
-    elif is_old(event):  # it could hit a position that was opened since
+        desk.refuse(f"the book trades on paper; send one more price of {name} to close it there")
+    elif is_old(command):  # it could hit a position that was opened since
         desk.refuse(f"nothing was written off: {TOO_OLD}")
     else:
+        # Otherwise an entry would open the position again.
         progress.drop_entries(instrument)
         cancel_entries(desk, instrument, "written off")
-        desk.emit(ReleaseRequested, key, event.id, instrument=key, price=event.price)
+        desk.emit(ReleaseRequested, name, command.id, instrument=name, price=command.price)

@@ -77,11 +77,12 @@ def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
     return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
 
 
-def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list[Checked]) -> Rejection | None:
-    """Return a denial if similar past trades, or a lesson about losing entries, argue against a new position.
+def check_entry(desk: Desk, instrument: InstrumentState, side: int) -> tuple[Rejection | None, list[Checked]]:
+    """Check a new position against similar past trades, and against the lessons about losing entries.
 
-    Checks that pass are appended to `passed`.
+    Return a rejection if they argue against it, and the checks that it has passed.
     """
+    passed: list[Checked] = []
     situation = _situation_when_proposed(desk, instrument, side)
     if rag := desk.book.rag:
         neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
@@ -93,17 +94,18 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
             least = str(rag.min_similar_trades)
             count = str(len(neighbours))
             if rate is None:
-                return Rejection("too few similar trades", limit, least, count)
+                return Rejection("too few similar trades", limit, least, count), passed
             passed.append(Checked(limit=limit, limit_value=least, value=count))
 
         if rate is not None:
             limit = "rag.min_weighted_win_rate"
             least = str(rag.min_weighted_win_rate)
             if rate < rag.min_weighted_win_rate:
-                return Rejection("similar trades lost", limit, least, str(rate))
+                return Rejection("similar trades lost", limit, least, str(rate)), passed
             passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
 
-    return _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
+    rejection = _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
+    return rejection, passed
 
 
 def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:

@@ -1,4 +1,4 @@
-"""Notes what the venue reports of the orders. Nothing is placed or canceled here."""
+"""Records what the venue reports of the orders: acceptances, fills and ends. Nothing is placed or canceled here."""
 
 from decimal import Decimal
 
@@ -11,7 +11,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import stalls
 from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.agents.state.goals import PriceLevel
-from quorum.agents.state.orders import Backoff, BackoffKind, EndedOrder, Lot, Order
+from quorum.agents.state.orders import Backoff, BackoffKind, EndedOrder, Lot, Order, Orders
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S, Event
@@ -19,153 +19,177 @@ from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import NO_CASH, OrderAccepted, OrderFilled
 
 MAX_ENDED = 32
-"""Number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
-LONGEST_BACKOFF_S = 3_600
-LONGEST_EXIT_BACKOFF_S = 60
+"""The number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
+MAX_BACKOFF_S = 3_600
+MAX_EXIT_BACKOFF_S = 60
 
 
-def note_executor(desk: Desk, record: Event) -> None:
-    """Note if a live book's first settings, or an acceptance, show that its orders are not simulated."""
+def detect_outside_executor(desk: Desk, record: Event) -> None:
+    """Remember it if a live book's first settings, or an acceptance, show that its orders are not simulated."""
     if desk.is_live and shows_own_executor(record):
         desk.has_outside_executor = True
 
 
 def record_acceptance(desk: Desk, instrument: InstrumentState, acceptance: OrderAccepted) -> None:
-    """Note that the venue has taken an order. A stop or a take-profit that it replaces can then be canceled."""
+    """Record that the venue has accepted an order, and ask for a decision if that calls for one."""
     orders = instrument.orders
-    note_executor(desk, acceptance)
+    detect_outside_executor(desk, acceptance)
 
-    if order := orders.protective.get(acceptance.order):
-        order.is_accepted = True
-        if (lot := orders.lots.get(order.protects)) and lot.quantity:
+    # The stop or take-profit that this one replaces can now be canceled.
+    if protective_order := orders.protective.get(acceptance.order):
+        protective_order.is_accepted = True
+        lot = orders.lots.get(protective_order.protects)
+        if lot and lot.quantity != 0:
             agenda.mark_dirty(desk, instrument)
-    elif (order := orders.working.get(acceptance.order)) and stalls.is_watched(desk, instrument, order):
+        return
+
+    # A closing order's time to fill begins now. The next decision sets the timer for it.
+    order = orders.working.get(acceptance.order)
+    if order and stalls.can_stall(desk, instrument, order):
         order.progressed_at = desk.now
-        agenda.mark_dirty(desk, instrument)  # the next decision sets the timer for its fill
+        agenda.mark_dirty(desk, instrument)
 
 
-def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
-    """Record that an order has ended with a part of it unfilled. Return the order, or None if it had ended before.
+# Ends
 
-    An unexpected end delays the next order of its kind. `reason` is the executor's, for a cancel.
-    """
+
+def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_reason: str) -> Order | None:
+    """Record that an order has ended before it was filled completely. Return it, or None if it had ended before."""
     orders = instrument.orders
-    order = orders.working.pop(id, None) or orders.protective.pop(id, None)
+    order = orders.working.pop(order_id, None) or orders.protective.pop(order_id, None)
     if order is None:
         return None
-    desk.open_entries.pop(id, None)
+    desk.open_entries.pop(order_id, None)
 
     # A fill may still be reported after the end, so the order and its lot are remembered for a while.
-    lot = orders.lots.get(id)
-    orders.ended[id] = EndedOrder(order, lot and replace(lot, quantity=ZERO))
+    lot = orders.lots.get(order_id)
+    orders.ended[order_id] = EndedOrder(order, replace(lot, quantity=ZERO) if lot else None)
     if len(orders.ended) > MAX_ENDED:
-        oldest = next(iter(orders.ended))
-        del orders.ended[oldest]
+        oldest_id = next(iter(orders.ended))
+        del orders.ended[oldest_id]
 
-    # An end that the book did not expect is a refusal.
-    is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
-    is_priced_again = order.is_post_only and not order.params.limit  # with the next bar
-    is_complete = reason == NO_CASH and instrument.position_on(order.params.side)  # its rest is not retried
-    if not (is_asked_for or is_priced_again or is_complete) and is_needed(instrument, order):
-        _back_off(desk, instrument, order)
+    # An end that the book did not expect counts as a rejection, and delays the next order of its kind. A post-only
+    # entry that would have crossed is priced again with the next bar, and a purchase that ran out of cash is complete.
+    has_expired = order.placed_at < order.expires_at <= desk.now
+    is_priced_again = order.is_post_only and not order.params.limit
+    is_cut_to_cash = cancel_reason == NO_CASH and instrument.position_on(order.params.side) != 0
+    is_expected = order.is_canceling or has_expired or is_priced_again or is_cut_to_cash
+    if not is_expected and is_needed(instrument, order):
+        _back_off(desk, instrument.orders, order)
 
     # The orders are reviewed again, unless the book itself has canceled a stop or a take-profit. But an exit
     # waits for the end of a stalled stop.
-    if order.has_stalled or not (order.protects and order.is_canceling):
+    is_canceled_protection = bool(order.protects) and order.is_canceling
+    if order.has_stalled or not is_canceled_protection:
         agenda.mark_dirty(desk, instrument)
     return order
 
 
-def _back_off(desk: Desk, instrument: InstrumentState, refused: Order) -> None:
-    """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
-    # A refused replacement of a stop or take-profit that still works is counted apart, as a `move`.
-    backoffs = instrument.orders.backoffs
-    kind: BackoffKind = "move" if instrument.orders.has_sibling(refused) else refused.params.role
-    last = backoffs.get(kind)
-    if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:  # the count starts anew
-        backoffs[kind] = Backoff(1, desk.seq, desk.now)
-    elif refused.seq > last.seq:  # orders that were working together count as one refusal
-        longest_s = LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S
-        wait_s = min(1 << last.count, longest_s)
-        backoffs[kind] = Backoff(last.count + 1, desk.seq, desk.now + wait_s * NS_PER_S)
+def _back_off(desk: Desk, orders: Orders, rejected: Order) -> None:
+    """Set when a rejected order may be sent again: first at once, and then after a wait that doubles each time."""
+    # If an older stop or take-profit still works, only its move has failed. That is counted apart.
+    kind: BackoffKind = "move" if orders.has_sibling(rejected) else rejected.params.role
+    previous = orders.backoffs.get(kind)
+
+    # The count starts anew after a long time without a rejection.
+    if previous is None or rejected.placed_at > previous.until + MAX_BACKOFF_S * NS_PER_S:
+        orders.backoffs[kind] = Backoff(count=1, seq=desk.seq, until=desk.now)
+    # Orders that were already working at the previous rejection count as one with it.
+    elif rejected.seq > previous.seq:
+        max_wait_s = MAX_EXIT_BACKOFF_S if kind == "exit" else MAX_BACKOFF_S
+        wait_s = min(1 << previous.count, max_wait_s)
+        orders.backoffs[kind] = Backoff(count=previous.count + 1, seq=desk.seq, until=desk.now + wait_s * NS_PER_S)
 
 
 def is_needed(instrument: InstrumentState, order: Order) -> bool:
-    """Return whether an order still had a purpose: it is an entry, or there is a position or an entry
-    for it to close.
-    """
-    if order.protects:
+    """Return whether an ended order still had a purpose. An entry always has; any other needs something to close."""
+    if order.protects:  # a stop or a take-profit
         lot = instrument.orders.lots.get(order.protects)
-        return bool(lot and lot.quantity) or order.protects in instrument.orders.working
-    return order.params.role == "entry" or bool(instrument.position_on(-order.params.side))
+        has_open_lot = lot is not None and lot.quantity != 0
+        return has_open_lot or order.protects in instrument.orders.working
+    return order.params.role == "entry" or instrument.position_on(-order.params.side) != 0
+
+
+# Fills
 
 
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
-    """Take a booked fill from its order's open quantity, and track which entry (lot) each part of the position is from.
+    """Update an order and the instrument's lots after a fill that the accounts have booked.
 
     `order` is None if the desk does not know it, as after a liquidation.
     """
     if order is None:
-        empty_lots(instrument)
+        shrink_lots_to_position(instrument)
         return
     orders = instrument.orders
     if order.params.role == "entry":
-        _fill_lot(desk, instrument, fill)
-
+        _add_to_lot(desk, instrument, fill)
     order.open_quantity = max(order.open_quantity - fill.quantity, ZERO)
     order.has_filled = True
-    if stalls.is_watched(desk, instrument, order):
+
+    # A fill shows that the venue works, so the stalls and rejections before it are forgotten.
+    if stalls.can_stall(desk, instrument, order):
         order.progressed_at = desk.now
     orders.stall_count = 0
     orders.backoffs.pop(order.params.role, None)
-    if not order.open_quantity:
+
+    if order.open_quantity == 0:
         orders.working.pop(order.id, None)
         orders.protective.pop(order.id, None)
         desk.open_entries.pop(order.id, None)
-    empty_lots(instrument, first=order.protects)
+
+    # A stop or a take-profit closes the lot that it protects.
+    shrink_lots_to_position(instrument, first_entry_id=order.protects)
 
 
-def _fill_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> None:
-    """Add an entry's fill to its lot, as far as it has opened a position and not closed one on the other side."""
+def _add_to_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> None:
+    """Add an entry's booked fill to its lot, as far as it has opened a position and not closed an opposite one."""
+    entry_id = fill.order
     lots = instrument.orders.lots
-    if fill.order not in lots:  # it has filled after its end
-        _, ended_lot = instrument.orders.ended[fill.order]
+    if entry_id not in lots:  # the entry has filled after its end, when its lot was already dropped
+        ended_lot = instrument.orders.ended[entry_id].lot
         if ended_lot:
-            lots[fill.order] = replace(ended_lot)
-    lot = lots[fill.order]
-    opened = min(fill.quantity, instrument.position_on(lot.side))
-    if not opened:
+            lots[entry_id] = replace(ended_lot)
+    lot = lots[entry_id]
+    opened_quantity = min(fill.quantity, instrument.position_on(lot.side))
+    if opened_quantity == 0:
         return
 
-    if not lot.quantity:  # the lots are kept in the order of their first fills, since the oldest is closed first
-        lots[fill.order] = lots.pop(fill.order)
-    lot.quantity += opened
+    # The lots are kept in the order of their first fills, since the oldest is closed first.
+    if lot.quantity == 0:
+        lots[entry_id] = lots.pop(entry_id)
+    lot.quantity += opened_quantity
     if lot.stop or lot.take_profit:
-        _fix_levels(desk, instrument, lot, fill)
+        _fix_levels(instrument.orders, lot, fill, instrument.spec.at(desk.now).tick_size)
 
 
-def _fix_levels(desk: Desk, instrument: InstrumentState, lot: Lot, fill: OrderFilled) -> None:
-    """Turn the levels that count from an entry's first fill into prices, as the venue does."""
+def _fix_levels(orders: Orders, lot: Lot, fill: OrderFilled, tick: Decimal | None) -> None:
+    """Turn a lot's stop and take-profit into prices if they are distances from its first fill, as the venue does."""
+    lot.stop = _level_from_fill(lot.stop, fill.price, -lot.side, tick)
+    lot.take_profit = _level_from_fill(lot.take_profit, fill.price, lot.side, tick)
 
-    def fixed(level: PriceLevel | None, way: int) -> PriceLevel | None:
-        if level is None or level.distance is None:
-            return level
-        tick = instrument.spec.at(desk.now).tick_size
-        distance = distance_of(fill.price, level.percent, tick) if level.percent else level.distance
-        return PriceLevel(plain(max(fill.price + way * distance, tick or FINEST_TICK)))
-
-    lot.stop, lot.take_profit = fixed(lot.stop, -lot.side), fixed(lot.take_profit, lot.side)
-    for order in instrument.orders.protective.values():
+    # The working orders get the same prices, or they would seem to be at the wrong level and be replaced.
+    for order in orders.protective.values():
         if order.protects == fill.order and order.level and order.level.distance:
             order.level = lot.stop if order.params.role == "stop" else lot.take_profit
 
 
-def empty_lots(instrument: InstrumentState, first: str = "") -> None:
-    """Reduce the quantities held per entry (the lots) to match a smaller position: lot `first`, and then the oldest."""
+def _level_from_fill(
+    level: PriceLevel | None, fill_price: Decimal, direction: int, tick: Decimal | None
+) -> PriceLevel | None:
+    """Return a level as a price of at least one tick. A distance counts up (`direction` 1) or down (-1) from a fill."""
+    if level is None or level.distance is None:
+        return level
+    distance = distance_of(fill_price, level.percent, tick) if level.percent else level.distance
+    return PriceLevel(plain(max(fill_price + direction * distance, tick or FINEST_TICK)))
+
+
+def shrink_lots_to_position(instrument: InstrumentState, first_entry_id: str = "") -> None:
+    """Reduce the lots until they add up to the position: first the lot of `first_entry_id`, and then the oldest."""
     lots = instrument.orders.lots
     position = instrument.position.quantity
 
-    # A lot on the other side than the position holds nothing.
+    # A lot on the other side than the position is closed completely.
     surplus: Decimal = -abs(position)
     for lot in lots.values():
         if lot.side * position <= ZERO:
@@ -174,26 +198,26 @@ def empty_lots(instrument: InstrumentState, first: str = "") -> None:
     if surplus <= ZERO:
         return
 
-    for entry in sorted(lots, key=lambda each: each != first):
-        taken = min(surplus, lots[entry].quantity)
-        lots[entry].quantity -= taken
-        surplus -= taken
+    # The sort is stable, so it only moves that one lot to the front.
+    for entry_id in sorted(lots, key=lambda entry_id: entry_id != first_entry_id):
+        closed_quantity = min(surplus, lots[entry_id].quantity)
+        lots[entry_id].quantity -= closed_quantity
+        surplus -= closed_quantity
 
 
-def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> None:
-    """Adjust open orders and held lots for a split, as the executor does.
+# Splits
 
-    A later fill in pre-split shares halts the book.
-    """
-    orders = instrument.orders
-    orders.ended.clear()  # a fill of an order that is not remembered halts the book
+
+def adjust_for_split(orders: Orders, split: CorporateActionApplied) -> None:
+    """Convert the quantities and prices of working orders and lots to post-split shares, as the executor does."""
+    # A late fill of an ended order would be in the old shares. Once the order is forgotten, such a fill halts the book.
+    orders.ended.clear()
+
     for order in (*orders.working.values(), *orders.protective.values()):
         params = order.params
         order.market_price = order.market_price * split.factor
-        order.open_quantity, order.level = (
-            new_lots(order.open_quantity, split, opens=params.role == "entry"),
-            split_level(order.level, split),
-        )
+        order.open_quantity = new_lots(order.open_quantity, split, opens=params.role == "entry")
+        order.level = split_level(order.level, split)
         order.params = replace(
             params,
             limit=new_level(params.limit, split),
@@ -201,6 +225,9 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
             stop=split_level(params.stop, split),
             take_profit=split_level(params.take_profit, split),
         )
+
     for lot in orders.lots.values():
-        lot.ordered_quantity, lot.quantity = new_lots(lot.ordered_quantity, split), new_lots(lot.quantity, split)
-        lot.stop, lot.take_profit = split_level(lot.stop, split), split_level(lot.take_profit, split)
+        lot.ordered_quantity = new_lots(lot.ordered_quantity, split)
+        lot.quantity = new_lots(lot.quantity, split)
+        lot.stop = split_level(lot.stop, split)
+        lot.take_profit = split_level(lot.take_profit, split)

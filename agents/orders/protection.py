@@ -9,7 +9,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.following import follows_ticks, trails_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.orders.reconciliation import is_backing_off
+from quorum.agents.orders.reconciliation import wait_for_backoff
 from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.goals import PriceLevel, Trade
 from quorum.agents.state.orders import Order
@@ -18,31 +18,33 @@ from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole, role_n
 
 
 def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
-    """Give each entry that is held or may still fill its stop and take-profit, and cancel those that are left over."""
+    """Give each lot that is open or may still fill its stop and take-profit, and cancel those that protect nothing."""
     orders = instrument.orders
-    resting: dict[tuple[str, OrderRole], list[Order]] = {}  # by the entry that they protect, and their role
+    by_entry_and_role: dict[tuple[str, OrderRole], list[Order]] = {}
     for order in orders.protective.values():
         if order.is_relied_on:
-            resting.setdefault((order.protects, order.params.role), []).append(order)
+            by_entry_and_role.setdefault((order.protects, order.params.role), []).append(order)
 
     forget_closed_lots(desk, instrument)
-    for entry, lot in list(orders.lots.items()):
-        if lot.quantity and instrument.trade:
-            _follow_trade(desk, instrument, instrument.trade, entry)
-        if lot.stop or lot.take_profit or resting:
-            _keep_at(desk, instrument, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
-            _keep_at(desk, instrument, entry, "take_profit", lot.take_profit, resting.pop((entry, "take_profit"), []))
+    for entry_id, lot in list(orders.lots.items()):
+        if lot.quantity != 0 and instrument.trade:
+            _copy_trade_levels(desk, instrument, instrument.trade, entry_id)
+        if lot.stop or lot.take_profit or by_entry_and_role:
+            stops = by_entry_and_role.pop((entry_id, "stop"), [])
+            _move_to_level(desk, instrument, entry_id, "stop", lot.stop, stops)
+            take_profits = by_entry_and_role.pop((entry_id, "take_profit"), [])
+            _move_to_level(desk, instrument, entry_id, "take_profit", lot.take_profit, take_profits)
 
-    # What no lot has claimed protects nothing.
-    for left_over in resting.values():
-        for order in left_over:
+    # The orders that remain belong to lots that are gone.
+    for orphans in by_entry_and_role.values():
+        for order in orphans:
             cancel(desk, instrument, order, "position closed")
 
 
-def _follow_trade(desk: Desk, instrument: InstrumentState, trade: Trade, entry: str) -> None:
-    """Give a lot that is held the levels of the whole position. An add keeps a nearer stop of its own."""
-    lot = instrument.orders.lots[entry]
-    stop = tightest(lot.side, trade.stop, trade.stops.get(entry))
+def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, entry_id: str) -> None:
+    """Give an open lot the stop and take-profit of the whole position. An add that came with a nearer stop keeps it."""
+    lot = instrument.orders.lots[entry_id]
+    stop = tightest(lot.side, trade.stop, trade.stops.get(entry_id))
     lot.stop = PriceLevel(stop) if stop else None
     lot.take_profit = PriceLevel(trade.take_profit) if trade.take_profit else None
 
@@ -54,45 +56,57 @@ def _follow_trade(desk: Desk, instrument: InstrumentState, trade: Trade, entry: 
 
 
 def forget_closed_lots(desk: Desk, instrument: InstrumentState) -> None:
-    """Drop the lots that hold nothing and can no longer fill. An instrument without lots is no longer active."""
+    """Drop the lots that are empty and can no longer fill. A flat instrument without lots is no longer active."""
     orders = instrument.orders
-    for entry, lot in list(orders.lots.items()):
-        if not lot.quantity and entry not in orders.working:
-            del orders.lots[entry]
-    if not (orders.lots or instrument.position.quantity):
+    for entry_id, lot in list(orders.lots.items()):
+        if lot.quantity == 0 and entry_id not in orders.working:
+            del orders.lots[entry_id]
+
+    if not orders.lots and instrument.position.quantity == 0:
         agenda.deactivate(desk, instrument)
+        # That the venue rejected moves of this position's stop must not delay those of the next.
         orders.backoffs.pop("move", None)
 
 
-def _keep_at(
-    desk: Desk, instrument: InstrumentState, entry: str, role: OrderRole, level: PriceLevel | None, resting: list[Order]
+def _move_to_level(
+    desk: Desk,
+    instrument: InstrumentState,
+    entry_id: str,
+    role: OrderRole,
+    level: PriceLevel | None,
+    working_orders: list[Order],
 ) -> None:
-    """Bring a lot's stop or take-profit to a level, one move at a time. `resting` are its orders, oldest first."""
-    # The orders that the newest one replaces stay until the venue has accepted it.
-    newest = resting.pop() if resting else None
-    if newest and not newest.is_accepted:
+    """Place, move or cancel (`level` None) a lot's stop or take-profit, one move at a time.
+
+    `working_orders` are the lot's orders with this role, oldest first.
+    """
+    # The orders that the newest one replaces stay until the venue has accepted it, so the lot is never unprotected.
+    current = working_orders[-1] if working_orders else None
+    if current and not current.is_accepted:
         return
-    for order in resting:
-        if not order.has_filled:
-            cancel(desk, instrument, order, f"the {role_name(role)} has moved")
+    for replaced in working_orders[:-1]:
+        if not replaced.has_filled:
+            cancel(desk, instrument, replaced, f"the {role_name(role)} has moved")
 
     # An order stays if it is where it belongs, or if the position is already being closed.
     trade = instrument.trade
-    lot = instrument.orders.lots[entry]
-    if newest:
-        is_in_place = newest.level == level and (role != "stop" or newest.trails == lot.trails)
-        if is_in_place or newest.has_filled or (trade and trade.ended_by):
+    lot = instrument.orders.lots[entry_id]
+    if current:
+        is_at_level = current.level == level and (role != "stop" or current.trails == lot.trails)
+        is_closing = current.has_filled or (trade is not None and trade.ended_by is not None)
+        if is_at_level or is_closing:
             return
 
     if level is None:
-        if newest:
-            cancel(desk, instrument, newest, REMOVED)
-    elif not is_backing_off(desk, instrument, "move" if newest else role):
-        kind = _kind_of(trade, role, level) if lot.quantity else None
-        place_protection(desk, instrument, entry, role, level, kind, replaces=newest.id if newest else "")
+        if current:
+            cancel(desk, instrument, current, REMOVED)
+    elif not wait_for_backoff(desk, instrument, "move" if current else role):
+        # Before its first fill, a lot has the level that was approved with its entry.
+        exit_kind = _exit_kind(trade, role, level) if lot.quantity != 0 else None
+        place_protection(desk, instrument, entry_id, role, level, exit_kind, replaces=current.id if current else "")
 
 
-def _kind_of(trade: Trade | None, role: OrderRole, level: PriceLevel) -> ExitKind:
+def _exit_kind(trade: Trade | None, role: OrderRole, level: PriceLevel) -> ExitKind:
     """Return what has set a level of an open position: the strategy, or for a stop perhaps one of the book's exits."""
     if role != "stop":
         return "rule_take_profit"

@@ -1,4 +1,4 @@
-"""Requests orders and cancels, and notes them as working."""
+"""Emits the requests for orders and cancels, and records the orders as working."""
 
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
@@ -15,7 +15,7 @@ from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequ
 
 
 def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None:
-    """Emit the order request for an approved entry and for its stop and take-profit, and track them as open orders."""
+    """Emit the order requests for an approved entry and for its stop and take-profit, and record them as working."""
     instrument = entry.instrument
     request = _request_entry(desk, instrument, approval)
     instrument.orders.working[request.id] = Order(
@@ -25,15 +25,16 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
         seq=desk.seq,
         placed_at=desk.now,
         expires_at=approval.expires_at,
-        market_price=float(entry.limit or instrument.market.price),
+        market_price=float(entry.style_limit or instrument.market.price),
         is_post_only=request.post_only,
         awaits_auction_until=request.place_from if request.auction else 0,
     )
-    instrument.orders.lots[request.id] = _lot_of(desk, entry, approval)
+    instrument.orders.lots[request.id] = _new_lot(desk, entry, approval)
     desk.open_entries[request.id] = None
     agenda.activate(desk, instrument)
 
     # The stop and the take-profit go into the log before their entry, so the executor never sees it without them.
+    # They need its id, so its request is emitted first and then moved behind them.
     desk.events.pop()
     if instrument.goal.timing:
         auctions.point_out_missed_close(desk, instrument, request)
@@ -45,12 +46,15 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
 
 
 def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> OrderRequested:
-    """Emit the order that an approval allows. A price collar turns a market order into a limit order."""
-    limit = approval.limit_price or approval.collar_price
-    order_type = "limit" if limit else "market"
+    """Emit and return the request for the entry order that an approval allows."""
+    # A price collar turns a market order into a limit order at the worst price that it allows.
+    limit_price = approval.limit_price or approval.collar_price
+    order_type = "limit" if limit_price else "market"
     if approval.trigger_price:
         order_type = "stop"
-    rests = bool(approval.limit_price and not approval.trigger_price)  # not a collar or a stop entry
+
+    # Such an order and a stop entry are meant to trade at once, so neither can be post-only.
+    is_meant_to_rest = bool(approval.limit_price and not approval.trigger_price)
     place_from, auction = auctions.when_to_place(desk, instrument)
 
     return desk.emit(
@@ -63,28 +67,28 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
         quantity=approval.quantity,
         role="entry",
         approval=approval.id,
-        limit_price=limit,
+        limit_price=limit_price,
         trigger_price=approval.trigger_price,
         max_notional=approval.max_notional,
         max_cost=approval.max_cost,
         place_from=place_from,
         auction=auction,
-        on_news=_may_know_more(desk, instrument),
+        on_news=_may_act_on_news(desk, instrument),
         place_by=approval.place_by,
         expires_at=approval.expires_at,
-        post_only=rests and desk.book.execution.style == "post_only",
+        post_only=is_meant_to_rest and desk.book.execution.style == "post_only",
     )
 
 
-def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
-    """Return the still empty part of the position that an approved entry will open."""
+def _new_lot(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
+    """Build the empty lot that an approved entry will fill."""
     instrument = entry.instrument
 
     # A leg's quantity is the whole position that it aims for. The lot gets its share of the leg's size.
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     lot = Lot(entry.params.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
-    # A stop that follows ticks is moved by the venue, so it must know its distance from the start.
+    # A stop that trails the ticks is moved by the venue, so it must know its distance from the start.
     if following.follows_ticks(desk):
         levels = instrument.goal.levels if entry.leg is instrument.goal.market_leg else entry.leg.levels
         trail_pct = levels.trail_pct if levels else None
@@ -93,7 +97,7 @@ def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
 
 
 def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, approval: TradeApproved) -> None:
-    """Request an order that can only reduce the position."""
+    """Emit the request for an approved exit, which can only reduce the position, and record it as working."""
     place_from, auction = auctions.when_to_place(desk, instrument)
     request = desk.emit(
         OrderRequested,
@@ -109,7 +113,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         reduce_only=True,
         place_from=place_from,
         auction=auction,
-        on_news=_may_know_more(desk, instrument),
+        on_news=_may_act_on_news(desk, instrument),
         exit_kind=approval.exit_kind,
     )
 
@@ -122,6 +126,8 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         market_price=instrument.market.price,
         awaits_auction_until=place_from if auction else 0,
     )
+
+    # A target that was meant for an auction may have come too late for it.
     if instrument.goal.timing:
         auctions.point_out_missed_close(desk, instrument, request)
 
@@ -129,32 +135,33 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
 def place_protection(
     desk: Desk,
     instrument: InstrumentState,
-    entry: str,
+    entry_id: str,
     role: OrderRole,
     level: PriceLevel,
-    kind: ExitKind | None = None,
+    exit_kind: ExitKind | None = None,
     replaces: str = "",
 ) -> None:
-    """Emit the order request for a stop (`role` is `stop`) or a take-profit (`take_profit`) at `level`.
+    """Emit the request for an entry's stop or take-profit at `level`, and record it as working.
 
-    `entry` is the id of the entry order that it protects, and `replaces` is the id of the order that it supersedes.
-    `kind` says which setting or rule has set the level; it is None for the level that was approved with the entry.
+    `exit_kind` says which setting or rule has set the level; it is None for the level that was approved with the entry.
+    `replaces` is the id of the order that this one supersedes.
     """
-    lot = instrument.orders.lots[entry]
+    lot = instrument.orders.lots[entry_id]
     price = level.price
-    distance = None if level.percent else level.distance
+    distance = None if level.percent else level.distance  # the venue derives it from the percentage and the fill
 
     # The venue may have changed its tick size since the level was set. It is then rounded away from the market.
     tick = instrument.spec.at(desk.now).tick_size
-    if tick and (price or distance or tick) % tick:
+    price_or_distance = price or distance
+    if tick and price_or_distance and price_or_distance % tick != 0:
         distance = distance_on_tick(distance, tick)
         price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
 
-    # The order is for the entry's whole quantity. The executor limits it to what that entry holds.
+    # The order is for the entry's whole quantity. The executor limits it to what is open of that entry.
     request = desk.emit(
         OrderRequested,
         instrument.name,
-        desk.cause if kind else lot.approval_id,
+        desk.cause if exit_kind else lot.approval_id,
         instrument=instrument.name,
         side="sell" if lot.side > 0 else "buy",
         order_type="stop" if role == "stop" else "take_profit",
@@ -164,10 +171,10 @@ def place_protection(
         trigger_price=price,
         trigger_distance=distance,
         trigger_pct=level.percent,
-        protects=entry,
+        protects=entry_id,
         reduce_only=True,
         replaces=replaces,
-        exit_kind=kind,
+        exit_kind=exit_kind,
         trails=lot.trails if role == "stop" else (),
     )
     instrument.orders.protective[request.id] = Order(
@@ -176,7 +183,7 @@ def place_protection(
         open_quantity=lot.ordered_quantity,
         seq=desk.seq,
         placed_at=desk.now,
-        protects=entry,
+        protects=entry_id,
         level=level,
         trails=request.trails,
     )
@@ -198,23 +205,25 @@ def cancel_entries(desk: Desk, instrument: InstrumentState, reason: str) -> None
             cancel(desk, instrument, order, reason)
 
 
-def _may_know_more(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether an order may rest on something newer than the last price: news, a person, or another program.
+def _may_act_on_news(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether an order may be based on something newer than the last price: news, a person, or another program.
 
     A simulated venue does not fill such an order at a price from before that knowledge.
     """
     book = desk.book
     if instrument.goal.request or book.strategy.rule == "external":
         return True
-    if not desk.texts.tones:
+    scored_texts = desk.texts.tones
+    if not scored_texts:
         return False
 
-    # The user's own strategy may have read a text that came within this bar and this minute.
-    text_age = desk.now - desk.texts.tones[-1].observed_at
-    bar_age = desk.now % (desk.bar_s * NS_PER_S)
-    if book.strategy.code and text_age < min(NS_PER_MIN, bar_age):
+    # A strategy that the user has written may have read a text that came within this bar and this minute.
+    text_age_ns = desk.now - scored_texts[-1].observed_at
+    bar_age_ns = desk.now % (desk.bar_s * NS_PER_S)
+    if book.strategy.code and text_age_ns < min(NS_PER_MIN, bar_age_ns):
         return True
 
-    # The voters may have answered a question that news has set off.
+    # The voters may have answered, within the last minute, a question that news has set off.
     asked_at = desk.voting.questions.news_asked_at.get(instrument.primary.name, 0)
-    return desk.now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN
+    answered_by = asked_at + book.analysts.deadline_s * NS_PER_S
+    return desk.now < answered_by + NS_PER_MIN

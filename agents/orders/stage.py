@@ -1,7 +1,7 @@
 """The orders stage compares the orders that each goal calls for with those that are working, and sends the difference.
 
 Receives:  the venue's acceptances, fills, cancels and rejections; corporate actions; and risk's approvals.
-Owns:      `state/orders.py`: the working orders, and the part of the position that each entry has opened.
+Owns:      `state/orders.py`: the working orders, and the lots that their entries have opened.
 Emits:     `OrderRequested` and `CancelRequested`.
 
 Stops and cancels are sent at once. An exit or an entry is first returned to `step`, which takes it through risk.
@@ -10,7 +10,7 @@ Stops and cancels are sent at once. An exit or an entry is first returned to `st
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import execution_reports
-from quorum.agents.orders.execution_reports import note_executor, on_fill, on_order_end
+from quorum.agents.orders.execution_reports import detect_outside_executor, on_fill, on_order_end
 from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection
 from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
 from quorum.agents.orders.requests import cancel_entries, place_entry, place_exit
@@ -22,9 +22,9 @@ from quorum.schemas.events.execution import OrderAccepted
 __all__ = [
     "cancel_entries",
     "cancel_stalled",
+    "detect_outside_executor",
     "forget_closed_lots",
     "is_at_rest",
-    "note_executor",
     "on_adjustment",
     "on_event",
     "on_fill",
@@ -40,20 +40,21 @@ __all__ = [
 
 
 def on_event(desk: Desk, event: Event) -> None:
-    """Take the venue's acceptance of an order, or a corporate action that changes the quantities."""
+    """Record the venue's acceptance of an order, or adjust the orders and lots to a corporate action."""
     instrument = desk.instruments.get(event.key)
     match event:
         case OrderAccepted() if instrument:
             execution_reports.record_acceptance(desk, instrument, event)
         case CorporateActionApplied() if instrument:
             if event.action == "split":
-                execution_reports.split_orders(instrument, event)
-            execution_reports.empty_lots(instrument)
+                execution_reports.adjust_for_split(instrument.orders, event)
+            # The action may have paid shares out in cash.
+            execution_reports.shrink_lots_to_position(instrument)
 
 
 def on_adjustment(instrument: InstrumentState) -> None:
     """Shrink the lots after a position has shrunk without an order, as by a write-off."""
-    execution_reports.empty_lots(instrument)
+    execution_reports.shrink_lots_to_position(instrument)
 
 
 def on_kill(instrument: InstrumentState) -> None:
@@ -62,5 +63,5 @@ def on_kill(instrument: InstrumentState) -> None:
 
 
 def on_resume(instrument: InstrumentState) -> None:
-    """Forget the venue's refusals when an operator resumes the book, so that the orders are tried again at once."""
+    """Forget the venue's rejections when an operator resumes the book, so that the orders are tried again at once."""
     instrument.orders.backoffs.clear()

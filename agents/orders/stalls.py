@@ -13,21 +13,22 @@ from quorum.agents.orders.requests import cancel
 from quorum.agents.state.orders import Order
 from quorum.schemas.base import NS_PER_S, venue_of
 
-PATIENCE_S = 10
-"""Trading time without a fill after which a closing order has stalled. A kill waits 30 s for its outcome."""
+STALL_TIMEOUT_S = 10
+"""The trading time without a fill after which a closing order has stalled. A kill waits 30 s for its outcome."""
 MAX_DOUBLINGS = 5
-"""The patience doubles with each stall in a row, so that a halted market does not get a new order every 10 s."""
 STALLED = "it has stopped filling, and the position must be closed"
 
 
-def is_watched(desk: Desk, instrument: InstrumentState, order: Order) -> bool:
-    """Return whether an order closes at the market, at the user's own executor. A stop does so from its first fill."""
+def can_stall(desk: Desk, instrument: InstrumentState, order: Order) -> bool:
+    """Return whether an order is closing a position at the market, through the user's own executor."""
+    # Quorum's executor and the simulated exchange finish such orders by themselves.
     if desk.is_simulated:
         return False
     account = desk.book.accounts.get(venue_of(instrument.name))
     if account and account.kind != "own":
         return False
 
+    # A limit exit and one for an auction are meant to wait. A stop is a market order from its first fill on.
     params = order.params
     if params.role == "exit":
         return not (params.limit or order.awaits_auction_until)
@@ -35,19 +36,18 @@ def is_watched(desk: Desk, instrument: InstrumentState, order: Order) -> bool:
 
 
 def cancel_stalled(desk: Desk, instrument: InstrumentState) -> None:
-    """Cancel the stalled closing orders of a position that must be closed, and set a timer for the others.
-
-    An order that the executor has not answered is left alone, because it would not answer a cancel either.
-    """
-    if not (instrument.position.quantity and must_close(desk, instrument)):
+    """Cancel the closing orders that have stopped filling although the position must be closed, so that new ones go."""
+    if instrument.position.quantity == 0 or not must_close(desk, instrument):
         return
 
+    # The timeout doubles with each stall in a row, so that a halted market does not get a new order every 10 s.
     orders = instrument.orders
-    patience = (PATIENCE_S << min(orders.stall_count, MAX_DOUBLINGS)) * NS_PER_S
+    timeout_ns = STALL_TIMEOUT_S * (1 << min(orders.stall_count, MAX_DOUBLINGS)) * NS_PER_S
     for order in (*orders.working.values(), *orders.protective.values()):
-        if order.is_canceling or not order.progressed_at:
+        # An order that the executor has not answered is left alone, because it would not answer a cancel either.
+        if order.is_canceling or order.progressed_at == 0:
             continue
-        stalls_at = instrument.clock.after(order.progressed_at, patience)
+        stalls_at = instrument.clock.after(order.progressed_at, timeout_ns)
         if desk.now < stalls_at:
             agenda.set_timer(desk, stalls_at, instrument)
         else:

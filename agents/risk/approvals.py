@@ -1,6 +1,7 @@
-"""Holds a sized entry until the book's risk file has checked it and, if it is large, a person has confirmed it.
+"""Keeps a sized entry waiting until the user's risk file has checked it and, if it is large, a person has confirmed it.
 
-Both answer through the journal. An answer only bounds the entry, which is then checked again at fresh prices.
+The *risk file* is the user's own code of risk checks, `risk.code`. It and the person answer through the journal. An
+answer only bounds the entry, which is then checked again at fresh prices.
 """
 
 from decimal import Decimal
@@ -18,7 +19,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import VETOED, Reason, Rejection
-from quorum.agents.risk import decisions
+from quorum.agents.risk import decisions, proposals
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.state.goals import LegKey, SizedLeg
 from quorum.agents.state.risk import PendingApproval, PendingManualTrade, RiskFileCheck
@@ -28,237 +29,235 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import Clamp, ConfirmationRequested
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked
 
-_SILENCE = EntryCap(check="risk.code", notional=0.0, reason="the risk file did not answer in time")
+_NO_ANSWER_CAP = EntryCap(check="risk.code", notional=0.0, reason="the risk file did not answer in time")
 
 
-def obtain(
-    desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
-) -> ApprovedSize | Rejection | None:
-    """Get an entry cleared by the user's risk file and, if needed, by a person.
+def obtain_approvals(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> ApprovedSize | Rejection | None:
+    """Have a sized entry allowed by the user's risk file and, if needed, by a person. Each answer is used once.
 
-    Return the entry at its permitted size, a denial, or None while an answer is pending.
+    Return the size that they allow, a rejection, or None while an answer is pending.
     """
-    approvals = instrument.pending
+    instrument = entry.instrument
+    pending = instrument.pending
+    side = entry.leg.side
 
-    # The risk file comes first, so that a person is asked only about what it allows. Each answer is used once.
+    # The risk file comes first, so that a person is asked only about what it allows.
     if desk.book.risk.code:
-        check = _answered_check(desk, instrument, entry, cut)
+        check = _poll_risk_file(desk, entry, size)
         if check is None:
             return None
-        if rejection := _apply_caps(instrument, check, cut):
-            return rejection
-        approvals.risk_file_checks.remove(check)
+        capped = _capped_by_risk_file(instrument, check, size)
+        if isinstance(capped, Rejection):
+            return capped
+        size = capped
+        pending.risk_file_checks.remove(check)
 
-    # A person's consent is applied after the caps, or a cap that halves would do so twice.
-    if consent := _find(approvals.confirmations, entry):
-        cut.quantity = min(cut.quantity, consent.max_quantity)
-        approvals.confirmations.remove(consent)
-        return cut
-    if not needs_person(desk, instrument, entry.leg.side, cut):
-        return cut
+    # A person's confirmation is applied after the risk file's caps, or a cap that halves would do so twice.
+    if pending.confirmations and (confirmation := _approval_for(pending.confirmations, entry.leg.key)):
+        pending.confirmations.remove(confirmation)
+        return replace(size, quantity=min(size.quantity, confirmation.max_quantity))
 
-    # A manual trade that is already the goal is cut to below the threshold, if that saves asking.
-    smaller = _without_person(desk, instrument, entry.leg.side, cut) if instrument.goal.request else None
-    if smaller:
-        return smaller
-    proposal = decisions.propose(desk, instrument, entry)
-    if desk.keeps_trades:
-        trades.note_proposal(desk, instrument, entry.leg.side, proposal)
-    approvals.confirmations.append(ask_person(desk, instrument, entry.leg, cut.quantity, cut.unit, proposal))
-    return None
+    if needs_confirmation(desk, instrument, side, size):
+        # A manual trade that is already the goal is cut to below the threshold, if that saves asking.
+        smaller = _cut_below_threshold(desk, instrument, side, size) if instrument.goal.request else None
+        if smaller is None:
+            _propose_to_person(desk, entry, size)
+            return None
+        size = smaller
 
-
-def _without_person(desk: Desk, instrument: InstrumentState, side: int, cut: ApprovedSize) -> ApprovedSize | None:
-    """Return the part of a manual entry that needs no confirmation, if there is one.
-
-    It needed none when it took the strategy's place, and has grown since. To ask now would hold up the strategy.
-    """
-    most = desk.exact.get("confirm_above_notional", ZERO)
-    quantity = min(cut.quantity, floor_to_step(most / cut.unit, instrument.spec.lot_size))
-    before = to_cent(cut.quantity * cut.unit)
-    after = to_cent(most)
-    clamp = Clamp(limit="confirm_above_notional", value=plain(most), before=before, after=after)
-    smaller = replace(cut, quantity=quantity, clamps=[*cut.clamps, clamp])
-    return (
-        None
-        if is_too_small(instrument, quantity, cut.price) or needs_person(desk, instrument, side, smaller)
-        else smaller
-    )
+    # Nobody has confirmed this entry, so a higher price at its fill must not lift it above the threshold.
+    threshold = desk.exact.get("confirm_above_notional")
+    return size if threshold is None else replace(size, max_notional=min(size.max_notional, threshold))
 
 
-def _find(approvals: list[PendingApproval], entry: OrderIntent) -> PendingApproval | None:
-    return next((each for each in approvals if each.leg_key == entry.leg.key), None) if approvals else None
+def _approval_for(approvals: list[PendingApproval], leg_key: LegKey) -> PendingApproval | None:
+    """Return the pending approval that is about this leg, if there is one."""
+    return next((approval for approval in approvals if approval.leg_key == leg_key), None)
 
 
 def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
-    """End the pending confirmations and custom risk checks that have timed out, or whose entries are no
-    longer wanted.
-    """
-    approvals = instrument.pending
+    """End the requests to a person or the user's risk file that have timed out, or no longer match the goal."""
+    pending = instrument.pending
 
-    # After `_end`, an entry that is still wanted may ask again. `refuse` also drops it from the goal.
-    wanted = {leg.key for leg in instrument.goal.entries}
-    for pending in list(approvals.confirmations):
-        if pending.leg_key not in wanted:
-            _end(desk, instrument, pending, Rejection("a newer proposal takes its place"))
-        elif votes.vetoes(desk, instrument, pending.leg_key.side):
-            _end(desk, instrument, pending, Rejection(VETOED))
-        elif instrument.position_with_entries(pending.leg_key.side) != pending.position_when_asked:
-            _end(desk, instrument, pending, Rejection("the position has changed since"))
-        elif pending.expires_at <= desk.now:
-            refuse(desk, instrument, pending, Rejection("not confirmed in time"))
-    if approvals.manual_trade and approvals.manual_trade[1].expires_at <= desk.now:
-        refuse(desk, instrument, approvals.manual_trade[1], Rejection("not confirmed in time"))
-    _expire_checks(desk, instrument)
-    for pending in (
-        *awaiting_person(instrument),
-        *(each for each in approvals.risk_file_checks if not each.is_answered),
-    ):
-        agenda.set_timer(desk, pending.expires_at, instrument)
+    # An entry whose request is merely ended may ask again. One that a person has not confirmed in time may not.
+    wanted_legs = {leg.key for leg in instrument.goal.entries}
+    for confirmation in list(pending.confirmations):
+        side = confirmation.leg_key.side
+        if confirmation.leg_key not in wanted_legs:
+            _end_confirmation(desk, instrument, confirmation, Rejection("a newer proposal takes its place"))
+        elif votes.vetoes(desk, instrument, side):
+            _end_confirmation(desk, instrument, confirmation, Rejection(VETOED))
+        elif instrument.position_with_entries(side) != confirmation.position_when_asked:
+            _end_confirmation(desk, instrument, confirmation, Rejection("the position has changed since"))
+        elif confirmation.expires_at <= desk.now:
+            reject_unconfirmed(desk, instrument, confirmation, Rejection("not confirmed in time"))
+    if pending.manual_trade and pending.manual_trade.confirmation.expires_at <= desk.now:
+        reject_unconfirmed(desk, instrument, pending.manual_trade.confirmation, Rejection("not confirmed in time"))
+    _expire_risk_file_checks(desk, instrument)
+
+    # The remaining requests must time out even if no price arrives.
+    unanswered_checks = [check for check in pending.risk_file_checks if not check.is_answered]
+    for request in awaiting_person(instrument) + unanswered_checks:
+        agenda.set_timer(desk, request.expires_at, instrument)
+
+
+def cancel_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
+    """Cancel an instrument's requests to a person and to the risk file. Entries that are still wanted ask again."""
+    instrument.pending.risk_file_checks.clear()
+    for confirmation in awaiting_person(instrument):
+        _end_confirmation(desk, instrument, confirmation, Rejection(reason))
 
 
 # The risk file
 
 
-def _answered_check(
-    desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
-) -> PendingApproval | None:
-    """Return the risk file's answer about an entry, or None. Without one, ask as soon as the file is free."""
-    check = _find(instrument.pending.risk_file_checks, entry)
+def _poll_risk_file(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> PendingApproval | None:
+    """Return the answer of the user's risk file about an entry. Without one, ask it once it is free, and return None.
+
+    The risk file gets one entry at a time, because each check must see the entries that were approved before it.
+    """
+    instrument = entry.instrument
     leg = entry.leg
-    name = instrument.name
+    check = _approval_for(instrument.pending.risk_file_checks, leg.key)
     if check and check.is_answered:
-        # The risk file gets one entry at a time, since each must see those before it. This one's turn is over.
-        if desk.risk_state.current_check == (name, check.id):
-            _next_turn(desk)
+        if desk.risk_state.current_check == RiskFileCheck(instrument.name, check.id):
+            _release_risk_file(desk)
         return check
     if desk.risk_state.current_check:
         agenda.postpone(desk, instrument)
         return None
+
     stop = price_of(entry.stop, leg.price, -leg.side)
-    notional = float(cut.quantity * cut.unit)
-    desk.risk_state.current_check = RiskFileCheck(
-        name,
-        _request_check(desk, instrument, leg.key, cut.quantity, notional, leg.price, stop),
-    )
+    notional = float(size.quantity * size.unit_value)
+    request_id = _request_check(desk, instrument, leg.key, size.quantity, notional, leg.price, stop)
+    desk.risk_state.current_check = RiskFileCheck(instrument.name, request_id)
     return None
 
 
-def caps_at_stop(
-    desk: Desk, instrument: InstrumentState, side: int, entry: Decimal, stop: Decimal | None
+def poll_risk_file_about_stop(
+    desk: Desk, instrument: InstrumentState, side: int, entry_price: Decimal, stop: Decimal | None
 ) -> list[EntryCap] | None:
-    """Ask the user's risk file about a position with a new stop.
+    """Ask the user's risk file whether a position may have a new stop, or collect its answer.
 
-    Return the size caps that it exceeds; None while waiting.
+    Return the caps on notional that the position would then exceed, or None while the answer is pending.
     """
-    # A question about a stop is stored like one about an entry of no size, with the stop in place of its trigger.
-    key = LegKey(side, 0.0, None, stop)
+    # A request about a stop is stored like one about an entry of no size, with the stop as its trigger.
+    leg_key = LegKey(side, size=0.0, limit=None, trigger=stop)
     quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
-    notional = float(quantity * valuation.unit_value(desk, instrument, entry))
+    notional = float(quantity * valuation.unit_value(desk, instrument, entry_price))
 
-    checks = instrument.pending.risk_file_checks
-    check = next((each for each in checks if each.leg_key == key), None)
+    check = _approval_for(instrument.pending.risk_file_checks, leg_key)
     if check is None:
-        _request_check(desk, instrument, key, quantity, notional, entry, stop)
+        _request_check(desk, instrument, leg_key, quantity, notional, entry_price, stop)
         return None
     if not check.is_answered:
         return None
-    checks.remove(check)
+    instrument.pending.risk_file_checks.remove(check)
     return [cap for cap in check.caps if cap.notional < notional]
 
 
 def _request_check(
     desk: Desk,
     instrument: InstrumentState,
-    key: LegKey,
+    leg_key: LegKey,
     quantity: Decimal,
     notional: float,
     price: Decimal,
     stop: Decimal | None,
 ) -> str:
-    """Ask the risk file about a position, and return the id of the request."""
-    side = key.side
-    goal = instrument.goal.cause
-    expires_at = desk.now + ANSWER_WITHIN_NS
-    params = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
-    id = desk.emit(CheckRequested, instrument.name, goal, side="buy" if side > 0 else "sell", **params).id
-    pending = PendingApproval(
-        id=id,
-        leg_key=key,
-        max_quantity=quantity,
-        position_when_asked=instrument.position_with_entries(side),
-        expires_at=expires_at,
-        goal_cause=goal,
+    """Emit a request to the user's risk file, keep it as pending until its deadline, and return its id."""
+    goal_cause = instrument.goal.cause
+    request = desk.emit(
+        CheckRequested,
+        instrument.name,
+        goal_cause,
+        side="buy" if leg_key.side > 0 else "sell",
+        price=float(price),
+        notional=notional,
+        stop_price=None if stop is None else float(stop),
     )
-    instrument.pending.risk_file_checks.append(pending)
-    agenda.set_timer(desk, expires_at, instrument)
-    return id
+    check = PendingApproval(
+        id=request.id,
+        leg_key=leg_key,
+        max_quantity=quantity,
+        position_when_asked=instrument.position_with_entries(leg_key.side),
+        expires_at=desk.now + ANSWER_WITHIN_NS,
+        goal_cause=goal_cause,
+    )
+    instrument.pending.risk_file_checks.append(check)
+    agenda.set_timer(desk, check.expires_at, instrument)
+    return request.id
 
 
-def _expire_checks(desk: Desk, instrument: InstrumentState) -> None:
-    """Count the risk file's silence as a refusal, and drop its answers once there is a new bar or a new goal."""
+def _expire_risk_file_checks(desk: Desk, instrument: InstrumentState) -> None:
+    """Count the silence of the user's risk file as a cap of 0, and drop its answers after a new bar or a new goal."""
     for check in list(instrument.pending.risk_file_checks):
-        if not check.is_answered and check.expires_at <= desk.now:
+        if check.is_answered:
+            has_new_bar = instrument.market.bars > check.bars_when_answered
+            if has_new_bar or instrument.goal.cause != check.goal_cause:
+                instrument.pending.risk_file_checks.remove(check)
+        elif check.expires_at <= desk.now:
             check.is_answered = True
-            check.caps = (_SILENCE,)
+            check.caps = (_NO_ANSWER_CAP,)
             check.bars_when_answered = instrument.market.bars
-            desk.alert(
-                "warning", f"{instrument.name}: more risk is refused, because {_SILENCE.reason}", instrument.name
-            )
-        elif check.is_answered and (
-            instrument.market.bars > check.bars_when_answered or instrument.goal.cause != check.goal_cause
-        ):
-            instrument.pending.risk_file_checks.remove(check)
+            text = f"{instrument.name}: more risk is refused, because {_NO_ANSWER_CAP.reason}"
+            desk.alert("warning", text, instrument.name)
 
 
-def record_check(desk: Desk, instrument: InstrumentState, event: EntryChecked) -> None:
-    """Store the result of the user's custom risk checks on an entry, unless it is late or a duplicate."""
+def record_check_answer(desk: Desk, instrument: InstrumentState, answer: EntryChecked) -> None:
+    """Store an answer of the user's risk file for the next decision, unless it is late or a duplicate."""
     for check in instrument.pending.risk_file_checks:
-        if check.id == event.request and not check.is_answered:
+        if check.id == answer.request and not check.is_answered:
             check.is_answered = True
-            check.caps = event.caps
+            check.caps = answer.caps
             check.bars_when_answered = instrument.market.bars
             agenda.mark_dirty(desk, instrument)
 
 
-def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: ApprovedSize) -> Rejection | None:
-    """Reduce an entry's size to the caps that the user's risk file has answered. Return a denial if nothing is left."""
-    cut.quantity = min(cut.quantity, check.max_quantity)  # the answer does not cover more than was asked about
+def _capped_by_risk_file(
+    instrument: InstrumentState, check: PendingApproval, uncapped: ApprovedSize
+) -> ApprovedSize | Rejection:
+    """Return an entry's size under the caps that the user's risk file has answered, or a rejection if none is left."""
+    # The answer does not cover more than was asked about.
+    size = replace(uncapped, quantity=min(uncapped.quantity, check.max_quantity), clamps=list(uncapped.clamps))
     for cap in check.caps:
         if not cap.notional > 0.0:  # also for NaN
             return Rejection("risk rule", cap.check, value=cap.reason)
+        cap_notional = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))  # 1e18 keeps it finite
 
         # The cap also bounds the fill, in case the price rises before it.
-        most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))  # 1e18 keeps it finite
-        cut.max_notional = min(cut.max_notional, instrument.position_with_entries(check.leg_key.side) * cut.unit + most)
-        notional = cut.quantity * cut.unit
-        if notional <= most:
+        position_notional = instrument.position_with_entries(check.leg_key.side) * size.unit_value
+        size.max_notional = min(size.max_notional, position_notional + cap_notional)
+        notional = size.quantity * size.unit_value
+        if notional <= cap_notional:
             continue
 
-        after = to_cent(most)
-        cut.clamps.append(Clamp(limit=cap.check, value=most, before=to_cent(notional), after=after, reason=cap.reason))
-        cut.quantity = floor_to_step(most / cut.unit, instrument.spec.lot_size)
-        cut.is_final = True
-        if is_too_small(instrument, cut.quantity, cut.price):
-            return Rejection("too small", cap.check, f"{most:f}", str(after))
-    return None
+        after = to_cent(cap_notional)
+        clamp = Clamp(limit=cap.check, value=cap_notional, before=to_cent(notional), after=after, reason=cap.reason)
+        size.clamps.append(clamp)
+        size.quantity = floor_to_step(cap_notional / size.unit_value, instrument.spec.lot_size)
+        size.is_final = True  # entering the rest later would get around the cap
+        if is_too_small(instrument, size.quantity, size.price):
+            return Rejection("too small", cap.check, f"{cap_notional:f}", str(after))
+    return size
 
 
 def drop_unused_check(desk: Desk) -> None:
-    """Discard a custom risk check's result that was not used.
+    """Discard an answer of the user's risk file that this decision has not used.
 
     It would go stale, and block the checks of other entries.
     """
-    if desk.risk_state.current_check:
-        name, id = desk.risk_state.current_check
-        checks = desk.instruments[name].pending.risk_file_checks
-        if all(each.is_answered for each in checks):
-            checks[:] = [each for each in checks if each.id != id]
-            _next_turn(desk)
+    current = desk.risk_state.current_check
+    if current is None:
+        return
+    checks = desk.instruments[current.instrument_name].pending.risk_file_checks
+    if all(check.is_answered for check in checks):
+        checks[:] = [check for check in checks if check.id != current.request_id]
+        _release_risk_file(desk)
 
 
-def _next_turn(desk: Desk) -> None:
-    """Free the risk file for the next entry, and wake those that have waited for it."""
+def _release_risk_file(desk: Desk) -> None:
+    """Free the user's risk file for the next entry, and wake the instruments that have waited for it."""
     desk.risk_state.current_check = None
     agenda.retry_postponed(desk)
 
@@ -266,19 +265,41 @@ def _next_turn(desk: Desk) -> None:
 # A person
 
 
-def needs_person(desk: Desk, instrument: InstrumentState, side: int, cut: ApprovedSize) -> bool:
-    """Return whether an entry needs a person's confirmation.
-
-    If not, cap it so that its fill stays below that threshold.
-    """
+def needs_confirmation(desk: Desk, instrument: InstrumentState, side: int, size: ApprovedSize) -> bool:
+    """Return whether a person must confirm an entry, because a breaker demands it or the position would be large."""
     if desk.restriction_on(instrument, "ask"):
         return True
-    if (most := desk.exact.get("confirm_above_notional")) is None:
+    threshold = desk.exact.get("confirm_above_notional")
+    if threshold is None:
         return False
-    if (cut.quantity + instrument.position_with_entries(side)) * cut.unit > most:  # adds must not creep past it
-        return True
-    cut.max_notional = min(cut.max_notional, most)
-    return False
+
+    # The whole position counts, or a series of small adds would creep past the threshold.
+    return (size.quantity + instrument.position_with_entries(side)) * size.unit_value > threshold
+
+
+def _cut_below_threshold(desk: Desk, instrument: InstrumentState, side: int, size: ApprovedSize) -> ApprovedSize | None:
+    """Return a manual entry cut to the size that needs no person's confirmation, or None if there is no such size.
+
+    The entry needed none when it replaced the strategy's goal, and has grown since. To ask would block the strategy.
+    """
+    threshold = desk.exact.get("confirm_above_notional", ZERO)
+    quantity = min(size.quantity, floor_to_step(threshold / size.unit_value, instrument.spec.lot_size))
+    before = to_cent(size.quantity * size.unit_value)
+    clamp = Clamp(limit="confirm_above_notional", value=plain(threshold), before=before, after=to_cent(threshold))
+    smaller = replace(size, quantity=quantity, clamps=[*size.clamps, clamp])
+    if is_too_small(instrument, quantity, size.price) or needs_confirmation(desk, instrument, side, smaller):
+        return None
+    return smaller
+
+
+def _propose_to_person(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> None:
+    """Log the proposal of a goal's entry, and ask a person to confirm it at this size."""
+    instrument = entry.instrument
+    proposal_id = proposals.propose_entry(desk, entry)
+    if desk.keeps_trades:
+        trades.note_proposal(desk, instrument, entry.leg.side, proposal_id)
+    confirmation = ask_person(desk, instrument, entry.leg, size.quantity, size.unit_value, proposal_id)
+    instrument.pending.confirmations.append(confirmation)
 
 
 def ask_person(
@@ -286,106 +307,105 @@ def ask_person(
     instrument: InstrumentState,
     leg: SizedLeg,
     quantity: Decimal,
-    unit: Decimal,
-    proposal: str,
-    **manual: object,
+    unit_value: Decimal,
+    proposal_id: str,
+    **manual_trade_fields: object,
 ) -> PendingApproval:
-    """Emit a `ConfirmationRequested` for a trade that a person must approve, and return the pending request.
+    """Emit a `ConfirmationRequested` for a proposed trade, set a timer for its deadline, and return it as pending.
 
-    `unit` is the notional per unit of `quantity`, and `proposal` is the id of the `TradeProposed`. `manual` has the
-    event's fields that describe a manual trade.
+    `unit_value` is the notional per unit of `quantity`. `manual_trade_fields` are passed on to the event.
     """
     expires_at = desk.now + int(desk.limits.confirm_within_s) * NS_PER_S
     request = desk.emit(
         ConfirmationRequested,
         instrument.name,
-        proposal,
+        proposal_id,
         instrument=instrument.name,
-        proposal=proposal,
+        proposal=proposal_id,
         side="buy" if leg.side > 0 else "sell",
         quantity=plain(quantity),
-        notional=to_cent(max(quantity * unit, CENT)),
+        notional=to_cent(max(quantity * unit_value, CENT)),
         expires_at=expires_at,
         request=instrument.goal.request,
         breaker=desk.restriction_on(instrument, "ask"),
-        **manual,
+        **manual_trade_fields,
     )
     agenda.set_timer(desk, expires_at, instrument)
-    adds_to = instrument.position_with_entries(leg.side)
     return PendingApproval(
         id=request.id,
         leg_key=leg.key,
         max_quantity=quantity,
-        position_when_asked=adds_to,
+        position_when_asked=instrument.position_with_entries(leg.side),
         expires_at=expires_at,
-        proposal_id=proposal,
+        proposal_id=proposal_id,
     )
 
 
-def hold_manual_trade(instrument: InstrumentState, request: TradeRequested, pending: PendingApproval) -> None:
-    """Keep an operator's request until a person answers `pending`. Until then it changes nothing."""
-    instrument.pending.manual_trade = PendingManualTrade(request, pending)
+def hold_manual_trade(instrument: InstrumentState, request: TradeRequested, confirmation: PendingApproval) -> None:
+    """Keep an operator's request until a person answers the confirmation. Until then it changes nothing."""
+    instrument.pending.manual_trade = PendingManualTrade(request, confirmation)
 
 
-def manual_trade_of(instrument: InstrumentState, pending: PendingApproval) -> TradeRequested | None:
-    """Return the operator's request that waits for this confirmation, or None if it is about the goal's own entry."""
-    if instrument.pending.manual_trade is None:
-        return None
-    request, awaited = instrument.pending.manual_trade
-    return request if awaited is pending else None
+def manual_request_of(instrument: InstrumentState, confirmation: PendingApproval) -> TradeRequested | None:
+    """Return the operator's request that waits for this confirmation, or None if an entry of the goal does."""
+    manual_trade = instrument.pending.manual_trade
+    return manual_trade.request if manual_trade and manual_trade.confirmation is confirmation else None
 
 
-def confirm(instrument: InstrumentState, pending: PendingApproval) -> None:
-    """Note that a person has agreed to a trade. A manual trade then no longer waits."""
-    pending.is_answered = True
-    if manual_trade_of(instrument, pending):
+def confirm(instrument: InstrumentState, confirmation: PendingApproval) -> None:
+    """Record that a person has agreed to a trade. A manual trade then no longer waits."""
+    confirmation.is_answered = True
+    if manual_request_of(instrument, confirmation):
         instrument.pending.manual_trade = None
 
 
-def keep_consent(instrument: InstrumentState, pending: PendingApproval) -> None:
+def keep_confirmation(instrument: InstrumentState, confirmation: PendingApproval) -> None:
     """Keep the confirmation of a manual trade that has become the goal, so that its entry does not ask again."""
-    instrument.pending.confirmations.append(pending)
+    instrument.pending.confirmations.append(confirmation)
 
 
-def not_awaiting_person(instrument: InstrumentState, entries: list[OrderIntent]) -> list[OrderIntent]:
-    """Return the entries in whose direction no confirmation is pending. A confirmed entry keeps its proposal's id."""
-    approvals = instrument.pending.confirmations
+def restore_proposal_ids(confirmations: list[PendingApproval], entries: list[OrderIntent]) -> None:
+    """Give each entry that a person was asked about the id of its earlier proposal, so that it is proposed once."""
     for entry in entries:
-        if pending := _find(approvals, entry):
-            entry.proposal = pending.proposal_id
-    return [entry for entry in entries if all(x.is_answered or x.leg_key.side != entry.leg.side for x in approvals)]
+        if confirmation := _approval_for(confirmations, entry.leg.key):
+            entry.proposal_id = confirmation.proposal_id
+
+
+def entries_not_awaiting_person(confirmations: list[PendingApproval], entries: list[OrderIntent]) -> list[OrderIntent]:
+    """Return the entries on whose side no request to a person is unanswered."""
+    waiting_sides = {confirmation.leg_key.side for confirmation in confirmations if not confirmation.is_answered}
+    return [entry for entry in entries if entry.leg.side not in waiting_sides]
 
 
 def awaiting_person(instrument: InstrumentState) -> list[PendingApproval]:
     """Return an instrument's requests for a person's confirmation that have not yet led to an order or ended."""
-    approvals = instrument.pending
-    return (
-        [*approvals.confirmations, approvals.manual_trade[1]] if approvals.manual_trade else [*approvals.confirmations]
-    )
+    confirmations = list(instrument.pending.confirmations)
+    if instrument.pending.manual_trade:
+        confirmations.append(instrument.pending.manual_trade.confirmation)
+    return confirmations
 
 
-def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, rejection: Rejection) -> None:
-    """Reject a trade that a person has not confirmed. It is not proposed again before a new signal."""
-    is_about_goal = pending in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
-    _end(desk, instrument, pending, rejection)
+def reject_unconfirmed(
+    desk: Desk, instrument: InstrumentState, confirmation: PendingApproval, rejection: Rejection
+) -> None:
+    """Reject a trade that a person has not confirmed, and drop it from the goal until there is a new signal."""
+    is_about_goal = confirmation in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
+    _end_confirmation(desk, instrument, confirmation, rejection)
     if is_about_goal:
-        for leg in [leg for leg in instrument.goal.entries if leg.key == pending.leg_key]:
+        unconfirmed_legs = [leg for leg in instrument.goal.entries if leg.key == confirmation.leg_key]
+        for leg in unconfirmed_legs:
             drop_leg(desk, instrument, leg)
 
 
-def end_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
-    """Cancel an instrument's pending confirmations and custom risk checks. Entries that are still wanted ask again."""
-    instrument.pending.risk_file_checks.clear()
-    for pending in awaiting_person(instrument):
-        _end(desk, instrument, pending, Rejection(reason))
-
-
-def _end(desk: Desk, instrument: InstrumentState, pending: PendingApproval, rejection: Rejection) -> None:
-    """Drop a request for confirmation, and log the rejection of its proposal."""
-    if manual_trade := manual_trade_of(instrument, pending):
-        request = manual_trade.id
+def _end_confirmation(
+    desk: Desk, instrument: InstrumentState, confirmation: PendingApproval, rejection: Rejection
+) -> None:
+    """Drop a request for a person's confirmation, and log the rejection of its proposal."""
+    if manual_request := manual_request_of(instrument, confirmation):
+        manual_request_id = manual_request.id
         instrument.pending.manual_trade = None
     else:
-        request = instrument.goal.request
-        instrument.pending.confirmations.remove(pending)
-    decisions.log_rejection(desk, instrument, pending.proposal_id, rejection, request, pending.position_when_asked)
+        manual_request_id = instrument.goal.request
+        instrument.pending.confirmations.remove(confirmation)
+    is_add = confirmation.position_when_asked != 0
+    decisions.log_rejection(desk, instrument, confirmation.proposal_id, rejection, manual_request_id, is_add=is_add)

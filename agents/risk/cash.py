@@ -15,49 +15,59 @@ from quorum.agents.goals.sizer import kept
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.ledger.money import ZERO, exact
+from quorum.ledger.rates import Rates
 
 FULLY_INVESTED = 1.000001
-"""Largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""
+"""The largest sum of weights that asks for no loan. Weights that are meant to add up to 1 seldom do so exactly."""
 
 
-def divide(desk: Desk, entries: list[OrderIntent]) -> None:
+def assign_max_costs(desk: Desk, entries: list[OrderIntent]) -> None:
     """Set each purchase's `max_cost`. Simultaneous purchases divide the cash in proportion to their notionals."""
-    purchases = [entry for entry in entries if entry.params.side > 0 and _is_paid(desk, entry.instrument)]
+    purchases = [entry for entry in entries if entry.params.side > 0 and _is_paid_in_cash(desk.rates, entry.instrument)]
     if not purchases or is_loan_wanted(desk):
         return
 
     # Short sales at the market bring cash at the same time.
     cash = expected_cash(desk)
     for entry in entries:
-        if entry.params.side < 0 and not (entry.params.limit or entry.params.trigger):
+        is_at_market = not (entry.params.limit or entry.params.trigger)
+        if entry.params.side < 0 and is_at_market:
             cash -= _expected_cost(desk, entry.instrument, -entry.quantity, entry.leg.price)
 
     notionals = [entry.quantity * valuation.unit_value(desk, entry.instrument, entry.leg.price) for entry in purchases]
-    total = sum(notionals, ZERO)
+    total_notional = sum(notionals, ZERO)
     for entry, notional in zip(purchases, notionals, strict=True):
-        entry.max_cost = max(cash, ZERO) * notional / total if total > ZERO else ZERO
+        entry.max_cost = max(cash, ZERO) * notional / total_notional if total_notional > ZERO else ZERO
 
 
 def is_loan_wanted(desk: Desk) -> bool:
-    """Return whether the wanted long positions add up to more than the equity, and no limit forbids a loan.
+    """Return whether the wanted long spot positions add up to more than the equity, and no limit forbids a loan.
 
-    Their sizes count, and not their values: positions that have merely grown ask for nothing.
+    Their wanted sizes count, and not their values: positions that have merely grown ask for nothing.
     """
     if desk.limits.min_cash_pct is not None:
         return False
-    shares = [_wanted_share(desk, instrument) for instrument in desk.instrument_list if _is_spot(instrument)]
-    if slots := desk.limits.max_positions:  # signals that wait for a slot are never held together with the others
-        shares = nlargest(slots, shares)
-    return fsum(shares) > FULLY_INVESTED
+    weights = [
+        _wanted_long_weight(desk, instrument) for instrument in desk.instrument_list if instrument.spec.kind == "spot"
+    ]
+
+    # The book never has more than `max_positions` of them at once.
+    if desk.limits.max_positions:
+        weights = nlargest(desk.limits.max_positions, weights)
+    return fsum(weights) > FULLY_INVESTED
 
 
-def _wanted_share(desk: Desk, instrument: InstrumentState) -> float:
+def _wanted_long_weight(desk: Desk, instrument: InstrumentState) -> float:
     """Return the largest long position that an instrument's goal calls for, as a share of equity."""
     goal = instrument.goal
     sizes = [leg.size for leg in goal.entries if leg.side > 0]
+
+    # A goal without an entry at the market may still keep a position that the book has.
     if goal.side > 0 and goal.market_leg is None:
         sizes.append(kept(instrument, 1).size)
     size = max(sizes, default=0.0)
+
+    # Any size but a weight is a fraction of a full position, which is `order_pct` percent of equity.
     return size if goal.unit == "weight" else size * desk.order_pct() / 100
 
 
@@ -69,36 +79,32 @@ def expected_cash(desk: Desk) -> Decimal:
     cash = valuation.cash(desk)
     for name in desk.active:
         instrument = desk.instruments[name]
-        if not _is_spot(instrument):
+        if instrument.spec.kind != "spot":
+            # Its whole cost was deducted from the cash, so adding its value back leaves the profit.
             cash += valuation.position_value(desk, instrument)
             continue
+
         for order in instrument.orders.working.values():
             params = order.params
-            level = params.limit or params.trigger
+            resting_price = params.limit or params.trigger
             is_purchase = params.role == "entry" and params.side > 0
-            if not order.is_canceling and (is_purchase or not level):
-                cash -= _expected_cost(
-                    desk, instrument, params.side * order.open_quantity, level or exact(instrument.market.price)
-                )
+            # A resting sale may never fill, so its proceeds cannot be spent.
+            if not order.is_canceling and (is_purchase or not resting_price):
+                price = resting_price or exact(instrument.market.price)
+                cash -= _expected_cost(desk, instrument, params.side * order.open_quantity, price)
     return cash
 
 
-def _expected_cost(desk: Desk, instrument: InstrumentState, quantity: Decimal, price: Decimal) -> Decimal:
-    """Return what a signed quantity costs with fees and slippage, in the book's currency; negative for a sale."""
-    if not _is_spot(instrument):
+def _expected_cost(desk: Desk, instrument: InstrumentState, signed_quantity: Decimal, price: Decimal) -> Decimal:
+    """Return the cash that a spot order costs with fees and slippage; negative for a sale, and 0 for a derivative."""
+    if instrument.spec.kind != "spot":
         return ZERO
-    notional = quantity * valuation.unit_value(desk, instrument, price)
-    costs = (
-        valuation.fee_rate(desk, instrument, 1 if quantity > ZERO else -1)
-        + exact(desk.book.venue.slippage_bps) / 10_000
-    )
-    return notional + abs(notional) * costs
+    notional = signed_quantity * valuation.unit_value(desk, instrument, price)
+    fee_rate = valuation.fee_rate(desk, instrument, 1 if signed_quantity > ZERO else -1)
+    slippage_rate = exact(desk.book.venue.slippage_bps) / 10_000
+    return notional + abs(notional) * (fee_rate + slippage_rate)
 
 
-def _is_paid(desk: Desk, instrument: InstrumentState) -> bool:
+def _is_paid_in_cash(rates: Rates, instrument: InstrumentState) -> bool:
     """Return whether a purchase is paid from the cash. With `foreign_cash: borrow`, a foreign one is always a loan."""
-    return _is_spot(instrument) and (desk.rates.exchanges or instrument.index not in desk.rates.foreign)
-
-
-def _is_spot(instrument: InstrumentState) -> bool:
-    return instrument.spec.kind == "spot"
+    return instrument.spec.kind == "spot" and (rates.exchanges or instrument.index not in rates.foreign)

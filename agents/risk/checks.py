@@ -1,10 +1,14 @@
-"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/risk.md explains each."""
+"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/risk.md explains each.
+
+A *collar* is the largest distance, in basis points, between an order's price and the last price or the mid price.
+"""
 
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
 from typing import NamedTuple, cast
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
@@ -23,9 +27,13 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked
 
-Reading = tuple[bool, object, object]
-"""Whether a check has passed, its limit, and what it has measured. A check with nothing to log returns None."""
-FAILED: Reading = False, "", ""
+
+class CheckResult(Struct, frozen=True, gc=False):
+    """Whether an entry has passed one check, with the limit and the measured value that the log shows."""
+
+    is_passed: bool
+    limit_value: object = ""
+    value: object = ""
 
 
 class PreTradeCheck(NamedTuple):
@@ -35,309 +43,371 @@ class PreTradeCheck(NamedTuple):
     """The reason that its rejections give."""
     limit: str
     """The name of its limit. If that is a setting, an empty value turns the check off."""
-    measure: Callable[[Desk, InstrumentState, OrderIntent], Reading | None]
+    measure: Callable[[Desk, OrderIntent], CheckResult | None]
+    """Checks an entry. It returns None if the entry passes and there is nothing to log."""
 
 
-def halted(desk: Desk, instrument: InstrumentState) -> Rejection | None:
-    """Return a denial if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
-    if not (name := desk.restriction_on(instrument, "stop", "close")):
+class ChecksOutcome(Struct, frozen=True, gc=False):
+    """What a list of checks says about an entry."""
+
+    rejection: Rejection | None
+    """The rejection by the first check that has failed, if any has."""
+    passed_checks: list[Checked]
+
+
+def restriction_rejection(desk: Desk, instrument: InstrumentState) -> Rejection | None:
+    """Return a rejection if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
+    name = desk.restriction_on(instrument, "stop", "close")
+    if not name:
         return None
-    own = (desk.breakers.restrictions | instrument.restrictions).get(name)
+    restriction = (desk.breakers.restrictions | instrument.restrictions).get(name)
 
-    # A name that is not found here is that of a breaker at another venue of a routed symbol.
-    is_breaker = own is None or own.source == "breaker"
-    return Rejection("breaker", name) if is_breaker else Rejection(cast("Reason", name))
+    # A restriction that is missing here is a breaker at another venue of a routed symbol.
+    if restriction is None or restriction.source == "breaker":
+        return Rejection("breaker", name)
+    return Rejection(cast("Reason", name))
 
 
-def apply(
-    table: list[PreTradeCheck], desk: Desk, instrument: InstrumentState, entry: OrderIntent, passed: list[Checked]
-) -> Rejection | None:
-    """Run pre-trade checks in order, and return a denial for the first that fails. Add the others to `passed`."""
-    for check in table:
-        reading = check.measure(desk, instrument, entry)
-        if reading is None:
+def run_checks(desk: Desk, entry: OrderIntent, checks: list[PreTradeCheck]) -> ChecksOutcome:
+    """Run pre-trade checks on an entry in order, until one fails. Return its rejection, and the checks that passed."""
+    passed_checks: list[Checked] = []
+    for check in checks:
+        result = check.measure(desk, entry)
+        if result is None:
             continue
-        is_passed, limit_value, value = reading
-        if not is_passed:
-            return Rejection(check.reason, check.limit, str(limit_value), str(value))
-        passed.append(Checked(limit=check.limit, limit_value=str(limit_value), value=str(value)))
-    return None
+        limit_value = str(result.limit_value)
+        value = str(result.value)
+        if not result.is_passed:
+            return ChecksOutcome(Rejection(check.reason, check.limit, limit_value, value), passed_checks)
+        passed_checks.append(Checked(limit=check.limit, limit_value=limit_value, value=value))
+    return ChecksOutcome(None, passed_checks)
 
 
-def failures(desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection) -> tuple[Checked, ...]:
-    """Return the check that rejected an entry (`denial`), followed by all other pre-trade checks that it would fail."""
-    rejections = [rejection]
-    if instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
-        for check in desk.derived(single_checks) + desk.derived(count_checks):
-            other = apply([check], desk, instrument, entry, [])
-            if other and other not in rejections:
-                rejections.append(other)
+def check_entry(desk: Desk, entry: OrderIntent, checks: list[PreTradeCheck]) -> Rejection | None:
+    """Run pre-trade checks on an entry, and add those that it passes to its record. Return the first rejection."""
+    outcome = run_checks(desk, entry, checks)
+    entry.passed_checks += outcome.passed_checks
+    return outcome.rejection
 
-    # A denial for too small a size has already listed the limits that are full.
-    return rejection.checks + tuple(
-        Checked(limit=each.limit, limit_value=each.limit_value, value=each.value, reason=each.reason)
-        for each in rejections
-        if not each.checks
+
+def all_failed_checks(desk: Desk, entry: OrderIntent, first_rejection: Rejection) -> tuple[Checked, ...]:
+    """Return the check that has rejected an entry, followed by all other pre-trade checks that it would fail."""
+    rejections = [first_rejection]
+    if entry.instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
+        for check in desk.derived(enabled_entry_checks) + desk.derived(enabled_count_checks):
+            rejection = run_checks(desk, entry, [check]).rejection
+            if rejection and rejection not in rejections:
+                rejections.append(rejection)
+
+    # A rejection for too small a size brings its own list, of the limits that are full.
+    return first_rejection.checks + tuple(
+        Checked(
+            limit=rejection.limit, limit_value=rejection.limit_value, value=rejection.value, reason=rejection.reason
+        )
+        for rejection in rejections
+        if not rejection.checks
     )
 
 
-def _loss(name: str, desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
-    """Measure a loss. Whether it is too large is for its breaker to say, which sees every price."""
-    opened = desk.breakers.restrictions.get(name)
-    is_halted = opened is not None and opened.response in ("stop", "close")
-    return not is_halted, f"{desk.book.breakers.limit(name):g}", f"{loss_pct_of(desk, name):.4f}"
+# Whether the instrument may be traded now
 
 
-def _restricted(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
-    return FAILED if instrument.spec.is_among(desk.limits.restricted) else None
+def _check_loss_breaker(breaker_name: str, desk: Desk, _: OrderIntent) -> CheckResult:
+    """Measure a loss for the log. Whether it is too large is for its breaker to say, which sees every price."""
+    restriction = desk.breakers.restrictions.get(breaker_name)
+    blocks_entries = restriction is not None and restriction.response in ("stop", "close")
+    max_loss_pct = desk.book.breakers.limit(breaker_name)
+    return CheckResult(not blocks_entries, f"{max_loss_pct:g}", f"{loss_pct_of(desk, breaker_name):.4f}")
 
 
-def _short_sale(_: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
-    return FAILED if entry.params.side < 0 and not instrument.spec.shortable else None
+def _check_restricted_list(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    return CheckResult(is_passed=False) if entry.instrument.spec.is_among(desk.limits.restricted) else None
 
 
-def _hours(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
-    hours = instrument.entry_hours
+def _check_shortable(_: Desk, entry: OrderIntent) -> CheckResult | None:
+    return CheckResult(is_passed=False) if entry.params.side < 0 and not entry.instrument.spec.shortable else None
+
+
+def _check_trading_hours(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail an entry outside the hours in which its instrument may be entered, and say when they begin."""
+    hours = entry.instrument.entry_hours
     if not hours or hours.is_open(desk.now):
         return None
     minutes = -((desk.now - hours.next_open(desk.now)) // NS_PER_MIN)  # rounded up
-    return False, "", f"opens in {minutes} min"
+    return CheckResult(is_passed=False, value=f"opens in {minutes} min")
 
 
-def _tick(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading:
-    least = instrument.spec.at(desk.now).tick_size or FINEST_TICK
-    return instrument.market.price >= float(least), least, instrument.market.price
+def _check_min_price(desk: Desk, entry: OrderIntent) -> CheckResult:
+    """Check that the last price is at least one tick."""
+    tick = entry.instrument.spec.at(desk.now).tick_size or FINEST_TICK
+    last_price = entry.instrument.market.price
+    return CheckResult(last_price >= float(tick), tick, last_price)
 
 
-def _price_age(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading:
+def _check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that the last price is recent enough, in seconds of trading time."""
-    market = instrument.market
-    clock = instrument.clock
-    most_s = desk.limits.max_price_age_s
+    market = entry.instrument.market
+    clock = entry.instrument.clock
+    max_age_s = desk.limits.max_price_age_s
 
     # The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
     # whatever the book has added to the recommended limit for the sake of a delayed feed.
     if market.bar_delay:
-        added_s = max(0, most_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
-        late_s = LATE_BAR_S + added_s
-        if clock.age(market.priced_at, market.priced_at + market.bar_delay) > late_s * NS_PER_S:
-            most_s = min(most_s, late_s)
+        recommended_s = max(USUAL_PRICE_AGE_S, 2 * desk.bar_s)
+        max_delay_s = LATE_BAR_S + max(0, max_age_s - recommended_s)
+        delay_ns = clock.age(market.priced_at, market.priced_at + market.bar_delay)
+        if delay_ns > max_delay_s * NS_PER_S:
+            max_age_s = min(max_age_s, max_delay_s)
 
     age_s = -(-clock.age(market.priced_at, desk.now) // NS_PER_S)  # rounded up
-    return age_s <= most_s, most_s, age_s
+    return CheckResult(age_s <= max_age_s, max_age_s, age_s)
 
 
-def _exchange_rate(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
-    oldest = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
+def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail a foreign entry if a currency pair that converts it to the book's currency has no recent price."""
+    oldest_allowed_at = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
+    currency = desk.rates.currency(entry.instrument.index)
 
-    # The `legs` of a rate are the one or two currency pairs that convert to the book's currency.
-    for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(instrument.index), ()):
-        if desk.instrument_list[index].market.priced_at < oldest:
-            return False, "", desk.instrument_list[index].name
+    # The `legs` of a rate are its one or two currency pairs.
+    for pair_index, _is_inverse in desk.rates.legs.get(currency, ()):
+        pair = desk.instrument_list[pair_index]
+        if pair.market.priced_at < oldest_allowed_at:
+            return CheckResult(is_passed=False, value=pair.name)
     return None
 
 
-def _from_last(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading:
-    return _collar(desk, instrument, entry, exact(instrument.market.price), desk.exact["collar_last_bps"])
+# Price collars
 
 
-def _from_mid(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading:
-    return _collar(desk, instrument, entry, _mid(desk, instrument), desk.exact["collar_mid_bps"])
+def _check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+    return _check_collar(desk, entry, exact(entry.instrument.market.price), desk.exact["collar_last_bps"])
 
 
-def _collar(
-    desk: Desk, instrument: InstrumentState, entry: OrderIntent, reference: Decimal, most_bps: Decimal
-) -> Reading:
-    """Check that an order's price is within `most_bps` basis points of a reference price."""
-    if not reference:
-        return False, figure(most_bps), "no fresh quote"
+def _check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+    return _check_collar(desk, entry, _mid_price(desk, entry.instrument), desk.exact["collar_mid_bps"])
+
+
+def _check_collar(desk: Desk, entry: OrderIntent, reference_price: Decimal, max_bps: Decimal) -> CheckResult:
+    """Check that an order's price is within `max_bps` basis points of a reference price, which is 0 if unknown."""
+    if reference_price == 0:
+        return CheckResult(is_passed=False, limit_value=figure(max_bps), value="no fresh quote")
     params = entry.params
 
     # A stop-limit entry is compared with its trigger, if the price has yet to reach that.
     if params.limit:
-        reference = _when_traded(params, reference)
+        reference_price = _price_when_triggered(params, reference_price)
 
     # The order's price is its limit, else the quote that it would hit, else the last price.
-    market_price = exact(instrument.market.price)
-    if quote := _fresh_quote(desk, instrument):
+    market_price = exact(entry.instrument.market.price)
+    if quote := _fresh_quote(desk, entry.instrument):
         bid, ask = quote
         market_price = ask if params.side > 0 else bid
-    price = params.limit or entry.limit or market_price
+    order_price = params.limit or entry.style_limit or market_price
 
-    bps = abs(price - reference) * 10_000 / reference
-    return bps <= most_bps, figure(most_bps), figure(bps)
+    distance_bps = abs(order_price - reference_price) * 10_000 / reference_price
+    return CheckResult(distance_bps <= max_bps, figure(max_bps), figure(distance_bps))
 
 
-def _fresh_quote(desk: Desk, instrument: InstrumentState) -> list[Decimal]:
-    """Return the last bid and ask, or an empty list if there are none or they are too old."""
+def _fresh_quote(desk: Desk, instrument: InstrumentState) -> tuple[Decimal, Decimal] | None:
+    """Return the last bid and ask, or None if there are none or they are older than `max_price_age_s`."""
     if instrument.market.quote is None:
-        return []
+        return None
     _, _, _, quoted_at, _, (bid, ask, *_), _ = instrument.market.quote
     is_fresh = instrument.clock.age(quoted_at, desk.now) <= desk.limits.max_price_age_s * NS_PER_S
-    return [exact(bid), exact(ask)] if is_fresh else []
+    return (exact(bid), exact(ask)) if is_fresh else None
 
 
-def _mid(desk: Desk, instrument: InstrumentState) -> Decimal:
-    return sum(_fresh_quote(desk, instrument), ZERO) / 2
+def _mid_price(desk: Desk, instrument: InstrumentState) -> Decimal:
+    """Return the middle between bid and ask, or 0 without a fresh quote."""
+    return sum(_fresh_quote(desk, instrument) or (), ZERO) / 2
 
 
-def _when_traded(params: OrderParams, reference: Decimal) -> Decimal:
-    """Return a collar's reference as it will be when an entry trades. For a stop entry, that is its trigger."""
+def _price_when_triggered(params: OrderParams, price: Decimal) -> Decimal:
+    """Return a market price as it will be when an entry becomes active: a stop entry's trigger, unless it is passed."""
     if not params.trigger:
-        return reference
-    return max(reference, params.trigger) if params.side > 0 else min(reference, params.trigger)
+        return price
+    return max(price, params.trigger) if params.side > 0 else min(price, params.trigger)
 
 
 def collar_price(desk: Desk, instrument: InstrumentState, params: OrderParams) -> Decimal | None:
-    """Return the worst price that the price collars allow for an order; None without collars, or if the venue cannot
-    apply them.
-    """
+    """Return the worst price that the price collars allow an order; None if there are none that its venue can apply."""
     limits = desk.limits
     side = params.side
     if not (limits.collar_last_bps or limits.collar_mid_bps):
         return None
     account = desk.book.accounts.get(venue_of(instrument.name))
-    if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
+    if account and account.kind == "metatrader":  # it rejects a limit order that would trade at once
         return None
 
+    collars = [
+        (exact(instrument.market.price), limits.collar_last_bps),
+        (_mid_price(desk, instrument), limits.collar_mid_bps),
+    ]
+    worst_prices = [
+        moved_by_bps(_price_when_triggered(params, reference_price), side * max_bps)
+        for reference_price, max_bps in collars
+        if max_bps
+    ]
+
     # Of two collars the narrower one counts, rounded to a tick inside it.
-    collars = (exact(instrument.market.price), limits.collar_last_bps), (_mid(desk, instrument), limits.collar_mid_bps)
-    edges = [moved_by_bps(_when_traded(params, reference), side * bps) for reference, bps in collars if bps]
-    nearest = min(edges) if side > 0 else max(edges)
-    return level_on_tick(nearest, instrument.spec.at(desk.now).tick_size, -side)
+    worst_price = min(worst_prices) if side > 0 else max(worst_prices)
+    return level_on_tick(worst_price, instrument.spec.at(desk.now).tick_size, -side)
 
 
-def _stop(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
-    """Refuse an entry whose price is already at or beyond its stop."""
-    stop = entry.stop and entry.stop.price
-    price = entry.limit or entry.leg.price
-    return (False, stop, price) if stop and entry.leg.side * (price - stop) <= ZERO else None
+# The stop and the take-profit
 
 
-def _stop_distance(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
-    """Refuse a long entry whose stop would lie at or below zero."""
-    distance = entry.stop and entry.stop.distance
+def _check_stop_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail an entry whose price is already at or beyond its stop."""
+    stop_price = entry.stop.price if entry.stop else None
+    entry_price = entry.style_limit or entry.leg.price
+    if stop_price and entry.leg.side * (entry_price - stop_price) <= ZERO:
+        return CheckResult(is_passed=False, limit_value=stop_price, value=entry_price)
+    return None
+
+
+def _check_stop_above_zero(_: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail a long entry whose stop would lie at or below zero, where it could never trigger."""
+    stop_distance = entry.stop.distance if entry.stop else None
     leg = entry.leg
-    return (False, figure(leg.price), figure(distance)) if distance and leg.side > 0 and distance >= leg.price else None
+    if stop_distance and leg.side > 0 and stop_distance >= leg.price:
+        return CheckResult(is_passed=False, limit_value=figure(leg.price), value=figure(stop_distance))
+    return None
 
 
-def _take_profit(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
-    """Refuse an entry whose price is already beyond its take-profit."""
-    profit = entry.take_profit and entry.take_profit.price
+def _check_take_profit_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail an entry whose price is already beyond its take-profit."""
+    take_profit_price = entry.take_profit.price if entry.take_profit else None
     leg = entry.leg
-    return (False, profit, leg.price) if profit and leg.side * (profit - leg.price) < ZERO else None
+    if take_profit_price and leg.side * (take_profit_price - leg.price) < ZERO:
+        return CheckResult(is_passed=False, limit_value=take_profit_price, value=leg.price)
+    return None
 
 
-def _reward(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
+def _check_entry_reward(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check an entry against `min_reward_to_risk`. A futures roll is exempt, since it passed when it opened."""
+    instrument = entry.instrument
     if instrument.trade and instrument.trade.rolled:
         return None
     leg = entry.leg
     stop = price_of(entry.stop, leg.price, -leg.side)
-    profit = price_of(entry.take_profit, leg.price, leg.side)
-    is_passed, least, ratio = reward_to_risk(desk, instrument, leg.price, stop, profit)
+    take_profit = price_of(entry.take_profit, leg.price, leg.side)
+    min_ratio = desk.exact["min_reward_to_risk"]
+    result = check_reward_to_risk(min_ratio, leg.price, stop, take_profit, instrument.spec.tick_size)
 
-    # Levels that are exactly the strategy's own were not rounded, so they get no allowance for rounding.
-    stated = leg.levels
-    if stop and profit and stated and (stated.stop, stated.take_profit) == (float(stop), float(profit)):
-        is_passed = Decimal(str(ratio)) >= desk.exact["min_reward_to_risk"]
-    return is_passed, least, ratio
+    # Levels that are exactly those of the strategy were not rounded, so they get no allowance for rounding.
+    requested = leg.levels
+    if stop and take_profit and requested:
+        is_unrounded = (requested.stop, requested.take_profit) == (float(stop), float(take_profit))
+        if is_unrounded:
+            ratio = Decimal(str(result.value))
+            return CheckResult(ratio >= min_ratio, result.limit_value, result.value)
+    return result
 
 
-def reward_to_risk(
-    desk: Desk, instrument: InstrumentState, price: Decimal, stop: Decimal | None, profit: Decimal | None
-) -> Reading:
-    """Check an entry's reward-to-risk ratio: the distance to its take-profit divided by the distance to its stop.
-
-    An entry does not fail merely because those prices were rounded to a tick.
-    """
-    least = desk.exact["min_reward_to_risk"]
-    tick = price_step(price, instrument.spec.tick_size)
+def check_reward_to_risk(
+    min_ratio: Decimal, price: Decimal, stop: Decimal | None, take_profit: Decimal | None, tick_size: Decimal | None
+) -> CheckResult:
+    """Check an entry's reward-to-risk ratio: the distance to its take-profit divided by the distance to its stop."""
+    tick = price_step(price, tick_size)
 
     # Without both levels there is no ratio, which passes only if the limit is 0.
-    if stop is None or profit is None:
-        return not least, figure(least), "no stop" if stop is None else "no take-profit"
-    reward = abs(profit - price)
+    if stop is None or take_profit is None:
+        return CheckResult(min_ratio == 0, figure(min_ratio), "no stop" if stop is None else "no take-profit")
+    reward = abs(take_profit - price)
     risk = abs(price - stop)
 
-    # Each distance gets the benefit of one tick.
-    return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
+    # Each distance gets the benefit of one tick, so that no entry fails merely because its levels were rounded.
+    is_passed = reward + tick > min_ratio * (risk - tick)
+    return CheckResult(is_passed, figure(min_ratio), figure(reward / (risk or tick)))
 
 
-def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
-    """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
+def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Check the price move, in percent, that would liquidate a position with isolated margin."""
+    instrument = entry.instrument
     spec = instrument.spec
     side = entry.params.side
     price = exact(instrument.market.price)
     if spec.kind == "spot" or spec.margin_mode == "cross":
         return None
 
-    # Try one unit at the last price, and the position that it would add to. The nearer liquidation counts.
-    parts = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
+    # Only leverage matters, and not size. So one unit at the last price stands for the entry.
+    positions = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
     if instrument.position_on(side):
-        parts.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))
-    move = min(side * (price - margin.price_after(part, margin.cushion(part, ZERO, ()))) for part in parts)
-    least = desk.exact["min_liquidation_distance_pct"]
-    return move * 100 / price >= least, figure(least), figure(move * 100 / price)
+        positions.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))
+
+    # A position is liquidated once it has lost its cushion above the maintenance margin. The nearer price counts.
+    liquidation_prices = [margin.price_after(position, margin.cushion(position, ZERO, ())) for position in positions]
+    distance = min(side * (price - liquidation_price) for liquidation_price in liquidation_prices)
+    distance_pct = distance * 100 / price
+    min_distance_pct = desk.exact["min_liquidation_distance_pct"]
+    return CheckResult(distance_pct >= min_distance_pct, figure(min_distance_pct), figure(distance_pct))
 
 
-def _orders_today(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
-    count = desk.risk_state.entries_today if desk.now < desk.risk_state.day_end else 0
-    most = desk.exact["max_orders_per_day"]
-    return count < most, most, count
+# Counts
 
 
-def _open_orders(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
+def _check_entries_today(desk: Desk, _: OrderIntent) -> CheckResult:
+    """Check that today's approved entries leave room for one more."""
+    is_same_day = desk.now < desk.risk_state.day_end
+    count = desk.risk_state.entries_today if is_same_day else 0
+    max_count = desk.exact["max_orders_per_day"]
+    return CheckResult(count < max_count, max_count, count)
+
+
+def _check_working_entries(desk: Desk, _: OrderIntent) -> CheckResult:
+    """Check that the book's working entries leave room for one more."""
     count = len(desk.open_entries)
-    most = desk.exact["max_open_orders"]
-    return count < most, most, count
+    max_count = desk.exact["max_open_orders"]
+    return CheckResult(count < max_count, max_count, count)
 
 
-def _positions(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
-    if not slots.needs_slot(desk, instrument):
+def _check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Check that the book's positions leave room for one more, if this entry would open one."""
+    if not slots.needs_slot(desk, entry.instrument):
         return None
-    count = len(slots.taken(desk))
-    most = desk.exact["max_positions"]
-    return count < most, most, count
+    count = len(slots.symbols_with_slot(desk))
+    max_count = desk.exact["max_positions"]
+    return CheckResult(count < max_count, max_count, count)
 
 
 CHECKS: tuple[PreTradeCheck, ...] = (
-    PreTradeCheck("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
-    PreTradeCheck("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
-    PreTradeCheck("restricted", "restricted", _restricted),
-    PreTradeCheck("not shortable", "", _short_sale),
-    PreTradeCheck("the venue is closed", "hours", _hours),
-    PreTradeCheck("stale price", "max_price_age_s", _price_age),
-    PreTradeCheck("price below one tick", "tick_size", _tick),
-    PreTradeCheck("no exchange rate", "", _exchange_rate),
-    PreTradeCheck("outside the price collar", "collar_last_bps", _from_last),
-    PreTradeCheck("outside the price collar", "collar_mid_bps", _from_mid),
-    PreTradeCheck("the price has passed the stop", "stop_price", _stop),
-    PreTradeCheck("the stop is too wide", "stop_distance", _stop_distance),
-    PreTradeCheck("the price has passed the take-profit", "take_profit_price", _take_profit),
-    PreTradeCheck("too little reward for the risk", "min_reward_to_risk", _reward),
-    PreTradeCheck("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
+    PreTradeCheck("breaker", "max_daily_loss_pct", partial(_check_loss_breaker, "daily_loss")),
+    PreTradeCheck("breaker", "max_drawdown_pct", partial(_check_loss_breaker, "drawdown")),
+    PreTradeCheck("restricted", "restricted", _check_restricted_list),
+    PreTradeCheck("not shortable", "", _check_shortable),
+    PreTradeCheck("the venue is closed", "hours", _check_trading_hours),
+    PreTradeCheck("stale price", "max_price_age_s", _check_price_age),
+    PreTradeCheck("price below one tick", "tick_size", _check_min_price),
+    PreTradeCheck("no exchange rate", "", _check_exchange_rate),
+    PreTradeCheck("outside the price collar", "collar_last_bps", _check_last_price_collar),
+    PreTradeCheck("outside the price collar", "collar_mid_bps", _check_mid_price_collar),
+    PreTradeCheck("the price has passed the stop", "stop_price", _check_stop_not_passed),
+    PreTradeCheck("the stop is too wide", "stop_distance", _check_stop_above_zero),
+    PreTradeCheck("the price has passed the take-profit", "take_profit_price", _check_take_profit_not_passed),
+    PreTradeCheck("too little reward for the risk", "min_reward_to_risk", _check_entry_reward),
+    PreTradeCheck("too close to liquidation", "min_liquidation_distance_pct", _check_liquidation_distance),
 )
-"""The checks of one entry on its own, in order. An entry that fails one asks for no headroom."""
+"""The checks of a single entry, in order. An entry that fails one asks for no headroom."""
 COUNTS: tuple[PreTradeCheck, ...] = (
-    PreTradeCheck("too many orders", "max_orders_per_day", _orders_today),
-    PreTradeCheck("too many open orders", "max_open_orders", _open_orders),
-    PreTradeCheck("too many positions", "max_positions", _positions),
+    PreTradeCheck("too many orders", "max_orders_per_day", _check_entries_today),
+    PreTradeCheck("too many open orders", "max_open_orders", _check_working_entries),
+    PreTradeCheck("too many positions", "max_positions", _check_position_count),
 )
 """The checks that count entries. They are applied last, as each is approved."""
 
 
-def single_checks(desk: Desk) -> list[PreTradeCheck]:
+def enabled_entry_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `CHECKS` that the book's settings turn on."""
-    return _turned_on(desk, CHECKS)
+    return _enabled(desk, CHECKS)
 
 
-def count_checks(desk: Desk) -> list[PreTradeCheck]:
+def enabled_count_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `COUNTS` that the book's settings turn on."""
-    return _turned_on(desk, COUNTS)
+    return _enabled(desk, COUNTS)
 
 
-def _turned_on(desk: Desk, table: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
-    """Leave out the checks whose setting is empty. A check without a setting is always on."""
+def _enabled(desk: Desk, checks: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
+    """Return the checks whose setting is not empty. A check without a setting is always on."""
     settings = asdict(desk.book.breakers) | asdict(desk.limits)
-    return [check for check in table if settings.get(check.limit, True) not in (None, (), {})]
+    return [check for check in checks if settings.get(check.limit, True) not in (None, (), {})]

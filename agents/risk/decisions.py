@@ -1,4 +1,7 @@
-"""Writes down what risk has decided, so that every order leads back to a proposal and an approval."""
+"""Logs risk's approvals and rejections, and plans the next try of a rejected entry that is still wanted.
+
+Every order leads back to an approval, and every approval or rejection to a proposal.
+"""
 
 from decimal import ROUND_UP, Decimal
 
@@ -7,7 +10,7 @@ from msgspec.structs import asdict, replace
 from quorum.agents import agenda, valuation
 from quorum.agents.breakers.timetable import flat_span
 from quorum.agents.desk import Desk
-from quorum.agents.goals import auctions, styles, votes
+from quorum.agents.goals import auctions, styles
 from quorum.agents.goals.levels import is_voted_stop
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.instrument import InstrumentState
@@ -15,127 +18,32 @@ from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, proposed_again, retry_bars
 from quorum.agents.policy.sizing import before_close, fill_timeout_s
-from quorum.agents.risk.checks import collar_price, failures
-from quorum.agents.state.goals import PriceLevel, StatedReason
+from quorum.agents.risk.checks import all_failed_checks, collar_price
+from quorum.agents.risk.headroom import ApprovedSize
+from quorum.agents.risk.proposals import propose_entry, propose_exit
+from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import OrderParams
 from quorum.agents.state.risk import Deferral
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.money import COST_STEP, FINEST_TICK, exact, plain
+from quorum.ledger.money import COST_STEP, exact, plain
 from quorum.schemas.base import NS_PER_S, venue_of
-from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
-from quorum.schemas.events.execution import ExitKind
-from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
-from quorum.schemas.zones import utc_minute
+from quorum.schemas.events.decisions import TradeApproved, TradeRejected
+from quorum.schemas.fields import LATEST_NS
 
 _NO_LEVEL = PriceLevel()
 
 
-def _why_exit(desk: Desk, instrument: InstrumentState, params: OrderParams) -> tuple[StatedReason, ExitKind | None]:
-    """Return what has caused an exit, and its kind. The kind is None for a plain close."""
-    trade = instrument.trade
-    ended_by = trade.ended_by if trade else None
-    restriction = desk.restriction_on(instrument, "close")
-    if restriction or ended_by == "long only":
-        return StatedReason(f"the position must be closed: {restriction or 'not shortable'}"), None
-    if params.limit:
-        return instrument.goal.reason, "limit_exit"
-
-    # Nothing has forced this exit: a target or a vote simply wants less.
-    if ended_by in (None, "target"):
-        return _why_unwanted(instrument, -params.side)
-
-    if trade and trade.exit_state and trade.exit_state.exit_kind and ended_by == "exit":
-        return StatedReason(trade.exit_state.reason), trade.exit_state.exit_kind
-    if ended_by == "time limit":
-        return StatedReason("its time is up"), "time_exit"
-    return StatedReason("the rest of its position was stopped or closed"), "early_exit"
-
-
-def _why_unwanted(instrument: InstrumentState, side: int) -> tuple[StatedReason, ExitKind | None]:
-    """Return why the strategy, the vote or an operator wants less of a position on this side, and the kind of exit."""
-    goal = instrument.goal
-    trade = instrument.trade
-    is_partial = goal.side == side and goal.max_quantity and not (trade and trade.ended_by)
-
-    # The goal may have changed again since the position was left.
-    reason = goal.reason
-    if trade and trade.left_for and not (is_partial or goal.request):
-        reason = trade.left_for
-    elif not goal.side and instrument.ending.side == side and instrument.ending.at >= reason.given_at:
-        reason = StatedReason("its entry has filled after the signal ended")
-    if not reason.text:
-        reason = StatedReason("a smaller position is wanted" if is_partial else "no target wants the position")
-
-    if not is_partial:
-        return reason, None
-    return reason, "rebalance" if goal.unit == "weight" else "scale_out"
-
-
-def _why_entry(desk: Desk, instrument: InstrumentState) -> str:
-    """Return the target and the vote behind an entry in words. The one that has set the entry off comes first."""
-    goal = instrument.goal
-    vote = votes.vote_on(desk, instrument) if desk.has_voters else None
-    if vote is None or goal.request or goal.source == "vote":
-        return _dated_reason(instrument, goal.reason)
-
-    reasons = [goal.reason, votes.reason_of(vote)]
-    if desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at:
-        reasons.reverse()
-    return "; ".join(_dated_reason(instrument, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
-
-
-def _dated_reason(instrument: InstrumentState, reason: StatedReason) -> str:
-    """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
-    if not reason.text or not 0 < reason.given_at < instrument.primary.market.closed_at:
-        return reason.text
-    when = f" (as of {utc_minute(reason.given_at)})"
-    return reason.text[: MAX_NOTE_CHARS - len(when)] + when
-
-
-def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
-    """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
-    if instrument.goal.request:
-        return ""
-    if vote := votes.vote_on(desk, instrument):
-        return vote.id
-    return instrument.signal.stated.vote if instrument.signal.stated else ""
-
-
-def propose_exit(
-    desk: Desk, instrument: InstrumentState, params: OrderParams, *, needs_confirmation: bool = False
-) -> TradeProposed:
-    """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
-    goal = instrument.goal
-    name = instrument.name
-    reason, kind = _why_exit(desk, instrument, params)
-    is_forced = desk.restriction_on(instrument, "close")
-    return desk.emit(
-        TradeProposed,
-        name,
-        desk.cause if is_forced else goal.cause or desk.cause,
-        instrument=name,
-        mode=desk.book.strategy.mode,
-        target="flat",
-        conviction=1.0,
-        price=instrument.market.price or float(FINEST_TICK),
-        reason=_dated_reason(instrument, reason),
-        exit_kind=kind,
-        weight=None if is_forced else _weight(instrument),
-        consensus=reason.vote,
-        request="" if is_forced or kind else goal.request,
-        needs_confirmation=needs_confirmation,
-    )
+# Approvals
 
 
 def approve_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, quantity: Decimal) -> TradeApproved:
-    """Approve an exit. No limit ever holds one back."""
+    """Log the proposal and the approval of an exit. No limit ever blocks one."""
     proposal = propose_exit(desk, instrument, params)
-    name = instrument.name
     return desk.emit(
         TradeApproved,
-        name,
+        instrument.name,
         proposal.id,
-        instrument=name,
+        instrument=instrument.name,
         proposal=proposal.id,
         side="buy" if params.side > 0 else "sell",
         quantity=plain(quantity),
@@ -147,150 +55,91 @@ def approve_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, q
     )
 
 
-def _weight(instrument: InstrumentState) -> float | None:
-    """Return the signed portfolio weight that an instrument's goal asks for, or None if the goal is not a weight."""
-    goal = instrument.goal
-    if goal.unit != "weight":
-        return None
-    return goal.market_leg.side * goal.market_leg.size if goal.market_leg else 0.0
-
-
-def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, needs_confirmation: bool = False) -> str:
-    """Log the proposal of an entry, and return its id.
-
-    An entry that waited for confirmation keeps its first proposal.
-    """
-    if entry.proposal:
-        return entry.proposal
-    goal = instrument.goal
-    trade = instrument.trade
-    params = entry.params
-    name = instrument.name
-    reason = _why_entry(desk, instrument)
-    vote = votes.backing(desk, instrument, params.side) if instrument.signal.vote else None
-    adds = instrument.position_with_entries(params.side)
-    if trade and trade.rolled and name in desk.predecessors:
-        reason = f"roll from {desk.predecessors[name].name}"
-    proposal = desk.emit(
-        TradeProposed,
-        name,
-        goal.cause,
-        instrument=name,
-        mode=desk.book.strategy.mode,
-        target="long" if params.side > 0 else "short",
-        conviction=votes.conviction(desk, instrument, params.side),
-        confidence=vote.confidence if vote and vote.size_hint is not None else None,
-        price=instrument.market.price or float(FINEST_TICK),
-        reason=reason,
-        limit_price=params.limit and float(params.limit),
-        trigger_price=params.trigger and float(params.trigger),
-        adds=bool(adds),
-        weight=_weight(instrument),
-        consensus=_vote_id(desk, instrument),
-        request=goal.request,
-        needs_confirmation=needs_confirmation,
-    )
-    if desk.keeps_trades and not adds:
-        trades.show_recalled(desk, instrument, params.side, proposal.id)
-    entry.proposal = proposal.id
-    return proposal.id
-
-
-def approve_entry(
-    desk: Desk,
-    instrument: InstrumentState,
-    entry: OrderIntent,
-    quantity: Decimal,
-    max_notional: Decimal,
-    clamps: list[Clamp],
-    checks: list[Checked],
-) -> TradeApproved:
-    """Log the approval of an entry of this quantity.
-
-    `max_notional` caps the position's value at the fill price, in the book's currency. `clamps` are the cuts that led
-    to the quantity, and `checks` are the limits that it has passed.
-    """
-    proposal = propose(desk, instrument, entry)
-    _count_order(desk)
+def approve_entry(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> TradeApproved:
+    """Log the proposal of an entry and its approval at this size, and count it towards the day's entries."""
+    instrument = entry.instrument
+    proposal_id = propose_entry(desk, entry)
+    _count_entry(desk)
 
     params = entry.params
     stop = entry.stop or _NO_LEVEL
-    profit = entry.take_profit or _NO_LEVEL
-    collar = collar_price(desk, instrument, params)
+    take_profit = entry.take_profit or _NO_LEVEL
+    worst_price = collar_price(desk, instrument, params)
+    max_cost = None if entry.max_cost is None else _max_cost_in_quote_currency(desk, instrument, entry.max_cost)
 
-    # An order that waits for an auction or for the open gets its time to be placed from then on.
+    # The deadlines of an order that waits for an auction or for the open count from the end of that wait.
     place_from, _ = auctions.when_to_place(desk, instrument)
     sent_at = place_from or desk.now
-    max_cost = None if entry.max_cost is None else _in_quote_currency(desk, instrument, entry.max_cost)
 
     approval = desk.emit(
         TradeApproved,
         instrument.name,
-        proposal,
+        proposal_id,
         instrument=instrument.name,
-        proposal=proposal,
+        proposal=proposal_id,
         side="buy" if params.side > 0 else "sell",
-        quantity=plain(quantity),
+        quantity=plain(size.quantity),
         price=plain(exact(instrument.market.price)),
         reduce_only=False,
-        clamps=tuple(clamps),
-        checks=tuple(checks) if desk.limits.log_checks else (),
+        clamps=tuple(size.clamps),
+        checks=tuple(entry.passed_checks) if desk.limits.log_checks else (),
         stop_price=stop.price,
         stop_distance=stop.distance,
         stop_pct=stop.percent,
-        take_profit_price=profit.price,
-        take_profit_distance=profit.distance,
-        take_profit_pct=profit.percent,
-        limit_price=params.limit or entry.limit,
-        style=desk.book.execution.style if entry.limit else "",
+        take_profit_price=take_profit.price,
+        take_profit_distance=take_profit.distance,
+        take_profit_pct=take_profit.percent,
+        limit_price=params.limit or entry.style_limit,
+        style=desk.book.execution.style if entry.style_limit else "",
         routes=entry.routes,
         request=instrument.goal.request,
         trigger_price=params.trigger,
-        collar_price=collar,
+        collar_price=worst_price,
         adds_to=plain(instrument.position_with_entries(params.side)) or None,
-        max_notional=_bound_at_venue(desk, instrument, max_notional),
+        max_notional=_max_notional_in_quote_currency(desk, instrument, size.max_notional),
         max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
-        expires_at=_order_expiry(desk, entry, sent_at, has_collar=bool(collar)),
+        expires_at=_order_expiry(desk, entry, sent_at, has_collar=bool(worst_price)),
     )
     if desk.keeps_trades:
         trades.note_approval(desk, instrument, approval)
     return approval
 
 
-def _count_order(desk: Desk) -> None:
-    """Count an approved entry towards the limit on orders per day."""
-    counts = desk.risk_state
-    if desk.now >= counts.day_end:
-        counts.day_end = desk.day_end()
-        counts.entries_today = 0
-    counts.entries_today += 1
+def _count_entry(desk: Desk) -> None:
+    """Count an approved entry towards `max_orders_per_day`. The count starts again with each day."""
+    state = desk.risk_state
+    if desk.now >= state.day_end:
+        state.day_end = desk.day_end()
+        state.entries_today = 0
+    state.entries_today += 1
 
 
 def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: bool) -> int:
     """Return when the venue must end an entry's order, in ns; 0 if it stays open for as long as it is wanted."""
     instrument = entry.instrument
 
-    # A market order that has become a limit order expires, to be retried at a newer price. The venue ends it, so that
-    # it does not outlast a desk that has crashed.
+    # A market order that the execution style or a price collar has made a limit order expires, to be retried at a
+    # newer price. The venue ends it, so that it does not outlast a desk that has crashed.
+    is_at_market = not (entry.params.limit or entry.params.trigger)
     expires_at = NEVER
-    if entry.limit:
+    if entry.style_limit:
         expires_at = instrument.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
-    elif has_collar and not (entry.params.limit or entry.params.trigger):
+    elif has_collar and is_at_market:
         expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
 
     # No entry may fill once the book must be flat for the night, or outside its trading hours.
-    closes_at, _ = flat_span(desk, instrument)
+    entries_end_at, _ = flat_span(desk, instrument)
     if instrument.entry_hours:
-        closes_at = min(closes_at, instrument.entry_hours.closes_at(desk.now))
-    expires_at = before_close(min(expires_at, instrument.goal.lapses_at), closes_at)
+        entries_end_at = min(entries_end_at, instrument.entry_hours.closes_at(desk.now))
+    expires_at = before_close(min(expires_at, instrument.goal.lapses_at), entries_end_at)
     return expires_at if expires_at < LATEST_NS else 0
 
 
-def _bound_at_venue(desk: Desk, instrument: InstrumentState, max_notional: Decimal) -> Decimal | None:
-    """Convert the cap on a position's value to the instrument's own currency. Return None if nothing caps it."""
+def _max_notional_in_quote_currency(desk: Desk, instrument: InstrumentState, max_notional: Decimal) -> Decimal | None:
+    """Convert the cap on a position's value to the instrument's currency. Return None if nothing caps it."""
     if max_notional.is_infinite():
-        # Real executors derive the highest price of a purchase from it, so they get the account's own cap.
+        # Real executors derive the highest price of a purchase from a cap, so they get that of the account.
         account = desk.book.accounts.get(venue_of(instrument.name))
         if account is None:
             return None
@@ -300,108 +149,125 @@ def _bound_at_venue(desk: Desk, instrument: InstrumentState, max_notional: Decim
     return plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None
 
 
-def _in_quote_currency(desk: Desk, instrument: InstrumentState, cash: Decimal) -> Decimal:
+def _max_cost_in_quote_currency(desk: Desk, instrument: InstrumentState, max_cost: Decimal) -> Decimal:
     """Convert a share of the cash to the quote currency. It is rounded up to keep the last lot, and is never 0."""
-    return plain(max((cash / valuation.exchange_rate(desk, instrument)).quantize(COST_STEP, ROUND_UP), COST_STEP))
+    converted = max_cost / valuation.exchange_rate(desk, instrument)
+    return plain(max(converted.quantize(COST_STEP, ROUND_UP), COST_STEP))
 
 
-def reject(
-    desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection, earlier: Deferral | None
-) -> None:
-    """Reject an entry. Drop it if the reason is final, and otherwise check it again once the reason may have passed.
+# Rejections
 
-    `earlier` is why the instrument was held back at the decision before, if it was.
-    """
+
+def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferral: Deferral | None) -> None:
+    """Reject an entry. Drop it if the reason is final, and otherwise defer it until the reason may have passed."""
+    instrument = entry.instrument
     goal = instrument.goal
-    side = entry.params.side
-    when = proposed_again(rejection.reason)
-    is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
+    retry_when = proposed_again(rejection.reason)
+    ends_manual_trade = bool(goal.request) and retry_when is not When.EXIT  # it gets one try, but may wait for exits
 
-    # A rejection that only repeats the earlier one is logged once an hour, or once a bar if bars are longer.
-    # `logs_from` counts closed bars. A proposal that is already in the log always gets its rejection.
-    logs_from = 0
-    if earlier and earlier.goal_cause == goal.cause:
-        logs_from = earlier.relog_bar_by_reason.get(rejection.reason, 0)
-    if instrument.market.bars >= logs_from or entry.proposal or is_final:
-        logs_from = instrument.market.bars + retry_bars(desk.bar_s)
-        log_rejected_entry(desk, instrument, entry, rejection)
-        instrument.pending.confirmations = [
-            x for x in instrument.pending.confirmations if x.proposal_id != entry.proposal
+    # A rejection that only repeats the previous one is logged once an hour, or once a bar if bars are longer.
+    # A proposal that is already in the log always gets its rejection.
+    relog_bar = 0
+    if previous_deferral and previous_deferral.goal_cause == goal.cause:
+        relog_bar = previous_deferral.relog_bar_by_reason.get(rejection.reason, 0)
+    if instrument.market.bars >= relog_bar or entry.proposal_id or ends_manual_trade:
+        relog_bar = instrument.market.bars + retry_bars(desk.bar_s)
+        log_rejected_entry(desk, entry, rejection)
+        # A person's confirmation ends with its proposal.
+        pending = instrument.pending
+        pending.confirmations = [
+            request for request in pending.confirmations if request.proposal_id != entry.proposal_id
         ]
 
-    # Some reasons end a new position's signal for good. A vote's stop says nothing against the strategy's signal.
-    first_leg = next((leg for leg in goal.entries if leg.side == side), None)
-    opens_position = entry.leg is first_leg and not instrument.position_with_entries(side)
-    is_due_to_vote = rejection.limit == "stop_price" and is_voted_stop(instrument, entry.leg, entry.stop)
-    is_signal_intact = is_due_to_vote and goal.source == "strategy"
-    if is_final or (when is When.NEW_SIGNAL and opens_position and not is_signal_intact):
+    if ends_manual_trade or (retry_when is When.NEW_SIGNAL and _ends_signal(entry, rejection)):
         has_passed_level = rejection.limit in ("stop_price", "take_profit_price")
         drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return
 
     # Otherwise the entry stays wanted. A wait for exits keeps its first start, so that it can time out.
-    instrument.deferral = instrument.deferral or Deferral(goal.cause)
-    instrument.deferral.relog_bar_by_reason[rejection.reason] = logs_from
-    if when is When.EXIT:
-        instrument.deferral.awaits_exits_since = (earlier and earlier.awaits_exits_since) or desk.now
-    _plan_retry(desk, instrument, rejection, instrument.deferral)
+    deferral = instrument.deferral or Deferral(goal.cause)
+    instrument.deferral = deferral
+    deferral.relog_bar_by_reason[rejection.reason] = relog_bar
+    if retry_when is When.EXIT:
+        waiting_since = previous_deferral.awaits_exits_since if previous_deferral else 0
+        deferral.awaits_exits_since = waiting_since or desk.now
+    _plan_retry(desk, instrument, rejection, deferral)
 
 
-def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, wait: Deferral) -> None:
-    """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
-    when = proposed_again(rejection.reason)
-    if when is When.EXIT:
-        agenda.set_timer(desk, patience_ends(desk, instrument, wait.awaits_exits_since), instrument)
+def _ends_signal(entry: OrderIntent, rejection: Rejection) -> bool:
+    """Return whether a lasting rejection of an entry ends its signal. It does only if the entry opens the position."""
+    instrument = entry.instrument
+    side = entry.params.side
+    first_leg = next((leg for leg in instrument.goal.entries if leg.side == side), None)
+    opens_position = entry.leg is first_leg and instrument.position_with_entries(side) == 0
+
+    # That the price has passed a stop which the voters suggested says nothing against the strategy's signal.
+    is_due_to_vote = rejection.limit == "stop_price" and is_voted_stop(instrument, entry.leg, entry.stop)
+    is_signal_intact = is_due_to_vote and instrument.goal.source == "strategy"
+    return opens_position and not is_signal_intact
+
+
+def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, deferral: Deferral) -> None:
+    """Ask for a decision at the first time, price or bar at which the reason for a rejection may have passed."""
+    retry_when = proposed_again(rejection.reason)
+    if retry_when is When.EXIT:
+        agenda.set_timer(desk, exit_wait_ends_at(desk, instrument, deferral.awaits_exits_since), instrument)
     elif rejection.reason == "stale price":
         instrument.watch_next_price()
     elif rejection.limit == "hours" and instrument.entry_hours:
         agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
-    elif when is When.LATER:
-        instrument.watch_close(wait.relog_bar_by_reason[rejection.reason])
-    elif when is not When.EVENT:
+    elif retry_when is When.LATER:
+        instrument.watch_close(deferral.relog_bar_by_reason[rejection.reason])
+    elif retry_when is not When.EVENT:  # an event, such as a resume, causes a decision by itself
         instrument.watch_next_close()
 
-    # These may also pass sooner, when another instrument's position or orders change.
-    if when in (When.EXIT, When.LATER):
+    # These reasons may also pass sooner, when another instrument's position or orders change.
+    if retry_when in (When.EXIT, When.LATER):
         agenda.wait_for_headroom(desk, instrument)
 
 
-def log_rejected_entry(desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection) -> None:
-    """Emit an entry's proposal and its rejection."""
+def log_rejected_entry(desk: Desk, entry: OrderIntent, rejection: Rejection) -> None:
+    """Emit an entry's proposal and its rejection. With `log_checks`, that lists every check that the entry fails."""
+    instrument = entry.instrument
     if desk.limits.log_checks:
-        rejection = replace(rejection, checks=failures(desk, instrument, entry, rejection))
-    proposal = propose(desk, instrument, entry)
-    log_rejection(
-        desk,
-        instrument,
-        proposal,
-        rejection,
-        instrument.goal.request,
-        instrument.position_with_entries(entry.params.side),
-    )
+        rejection = replace(rejection, checks=all_failed_checks(desk, entry, rejection))
+    proposal_id = propose_entry(desk, entry)
+    is_add = instrument.position_with_entries(entry.params.side) != 0
+    log_rejection(desk, instrument, proposal_id, rejection, instrument.goal.request, is_add=is_add)
 
 
 def log_rejection(
-    desk: Desk, instrument: InstrumentState, proposal: str, rejection: Rejection, request: str, adds_to: Decimal
+    desk: Desk,
+    instrument: InstrumentState,
+    proposal_id: str,
+    rejection: Rejection,
+    manual_request_id: str,
+    *,
+    is_add: bool = False,
 ) -> None:
-    """Emit the `TradeRejected` for the proposal with the id `proposal`.
+    """Emit the `TradeRejected` for a proposal.
 
-    `request` is the id of the operator's request if it is a manual trade. `adds_to` is the quantity that the entry
-    would have added to, or 0 for a new position.
+    `manual_request_id` is empty unless an operator has requested the trade. `is_add` says whether the trade would have
+    enlarged a position.
     """
-    name = instrument.name
-    why = asdict(rejection)
     desk.emit(
-        TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why
+        TradeRejected,
+        instrument.name,
+        proposal_id,
+        instrument=instrument.name,
+        proposal=proposal_id,
+        adds=is_add,
+        request=manual_request_id,
+        **asdict(rejection),
     )
 
 
-def patience_ends(desk: Desk, instrument: InstrumentState, since: int) -> int:
-    """Return when an entry stops waiting for other positions to close, and is cut to what the risk limits allow now."""
-    return instrument.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)
+def exit_wait_ends_at(desk: Desk, instrument: InstrumentState, waiting_since: int) -> int:
+    """Return when an entry stops waiting for other positions to close, and is cut to what the risk limits allow."""
+    return instrument.clock.after(waiting_since, EXIT_BARS * desk.bar_s * NS_PER_S)
 
 
 def awaits_exits(desk: Desk) -> bool:
     """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
-    waits = (desk.instruments[name].deferral for name in desk.waiting)
-    return any(wait.awaits_exits_since for wait in waits if wait)
+    deferrals = (desk.instruments[name].deferral for name in desk.waiting)
+    return any(deferral.awaits_exits_since > 0 for deferral in deferrals if deferral)

@@ -1,49 +1,97 @@
-"""Shares the unused capacity under the risk limits among entries, whatever the names and order of their instruments."""
+"""Divides the unused capacity under the risk limits among entries, whatever the names and order of their instruments.
+
+A limit's *usage* is in its own unit, such as notional, margin or quantity. A *grant* is the notional that an entry gets
+under a limit that cannot fit all entries.
+"""
 
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from math import nextafter
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of, limits_of
-from quorum.ledger.money import ONE, ZERO, exact
+from quorum.ledger.money import ONE, ZERO, exact, figure
 from quorum.schemas.events.decisions import Clamp
 
-ROUNDING = Decimal("1.000000001")
-"""Factor by which weights may exceed a limit, since floats that are meant to add up to 1 seldom do."""
-Asks = dict[tuple[str, int], Decimal]
-"""Notional by instrument and side."""
+ROUNDING_TOLERANCE = Decimal("1.000000001")
+"""The factor by which weights may exceed a limit, since floats that are meant to add up to 1 seldom do."""
+NotionalByEntry = dict[tuple[str, int], Decimal]
+"""Maps an instrument's name and a side to the notional of its entries on that side."""
 
 
-class Bound(Struct, frozen=True, gc=False):
-    """What one risk limit leaves for one entry."""
+class LimitHeadroom(Struct, frozen=True, gc=False):
+    """The room that one risk limit leaves for one entry."""
 
     limit: Limit
-    left: Decimal
+    free_notional: Decimal
     """The notional that still fits; negative if the limit is already exceeded."""
-    used: Decimal
+    usage: Decimal
     """How much of the limit is used without the entry."""
-    rate: Decimal
+    usage_per_notional: Decimal
     """How much of the limit each unit of the entry's notional uses."""
+
+    def usage_text(self, notional: Decimal, equity: Decimal) -> str:
+        """Return the limit's usage after an entry of this notional, as the log shows it; empty if it shows none."""
+        usage = self.limit.in_setting_unit(self.usage + self.usage_per_notional * notional, equity)
+        return "" if usage is None else figure(usage)
 
 
 class ApprovedSize(Struct, gc=False):
     """The size of an entry after the risk limits have reduced it. Amounts are in the book's currency."""
 
     quantity: Decimal
-    unit: Decimal
-    """Notional of one unit."""
+    unit_value: Decimal
+    """The notional of one share, coin or contract."""
     price: Decimal
-    """At which the venue values the order."""
+    """The price at which the venue values the order."""
     max_notional: Decimal
-    """Of the whole position, at the fill; infinite if no limit bounds it."""
+    """The most that the whole position may be worth at the fill; infinite if no limit bounds it."""
     clamps: list[Clamp]
-    bounds: list[Bound]
+    """The cuts that have led to `quantity`, for the log."""
+    rooms: list[LimitHeadroom]
+    """The headroom before this entry under each limit that it uses."""
     is_final: bool
-    """False if the rest is entered once this has filled."""
+    """Whether the goal settles for this size. Otherwise the rest is entered once this order has filled."""
+
+
+class Allocation(Struct, gc=False):
+    """How the headroom is divided among simultaneous entries. It is empty if they do not compete."""
+
+    grants_by_limit: dict[Limit, NotionalByEntry] = {}
+    """The notional that each entry gets under each limit that cannot fit them all."""
+    price_tolerance: dict[Limit, Decimal] = {}
+    """The factor by which all entries may grow before their fills, without breaking the limit together."""
+
+
+class PendingReduction(NamedTuple):
+    """An exit or a cancel that is under way, and will free headroom."""
+
+    placed_at: int
+    instrument_name: str
+
+
+class _Demand(Struct, gc=False):
+    """What simultaneous entries need of one limit. An entry is *flexible* until a tighter limit has fixed its size."""
+
+    excess_usage: Decimal
+    """By how much the entries together exceed the limit; negative if they fit."""
+    flexible_usage: Decimal
+    """How much of the limit the flexible entries need."""
+    flexible_notionals: NotionalByEntry
+    """The notional for which each entry needs headroom; 0 if its size is fixed."""
+
+
+class _Cut(Struct, gc=False):
+    """The reduction of simultaneous entries that makes them fit one limit."""
+
+    limit: Limit
+    fraction: Decimal
+    """The share of their need that the entries must give up, from 0 to 1."""
+    grants: NotionalByEntry
 
 
 class Headroom:
@@ -53,129 +101,142 @@ class Headroom:
         self.desk = desk
         self.equity = equity
         self.limits = limits_of(desk)
-        self._used: dict[Limit, dict[str, Decimal]] = {limit: {} for limit in self.limits if limit.is_shared}
-        self._totals = dict.fromkeys(self._used, ZERO)
-        self._stale = dict.fromkeys(desk.active)
-        """Instruments whose part of the sums has yet to be worked out."""
-        self.stretch: dict[Limit, Decimal] = {}
-        """The result of `_stretches` for the entries that `shares` has last divided the headroom among."""
 
-    def changed(self, instrument: InstrumentState) -> None:
+        # These sums are kept for the limits that all instruments share. They are worked out when first needed.
+        self._usage_by_limit: dict[Limit, dict[str, Decimal]] = {limit: {} for limit in self.limits if limit.is_shared}
+        """The usage of each shared limit by each instrument."""
+        self._total_usage = dict.fromkeys(self._usage_by_limit, ZERO)
+        self._outdated_names = dict.fromkeys(desk.active)
+        """The instruments whose usage is missing from the sums, or has changed."""
+
+    def invalidate(self, instrument: InstrumentState) -> None:
         """Mark an instrument's usage of the limits as out of date, because it has a new order."""
-        self._stale[instrument.name] = None
+        self._outdated_names[instrument.name] = None
 
-    def others(self, limit: Limit, name: str = "") -> Decimal:
-        """Return how much of a risk limit all instruments except `name` use; 0 if the limit is per instrument."""
+    def usage_by_others(self, limit: Limit, except_name: str = "") -> Decimal:
+        """Return how much of a limit all instruments except one use; 0 if the limit is per instrument."""
         if not limit.is_shared:
             return ZERO
 
-        # The sums are updated only when they are needed. That of `name` itself is not, so it may stay out of date.
-        for stale in [each for each in self._stale if each != name]:
-            del self._stale[stale]
-            exposure = exposure_of(self.desk, self.desk.instruments[stale])
-            for shared, used in self._used.items():
-                before = used.get(stale, ZERO)
-                used[stale] = shared.uses(exposure)
-                self._totals[shared] += used[stale] - before
-        return self._totals[limit] - self._used[limit].get(name, ZERO)
+        # Bring the cached sums up to date. The excepted instrument is subtracted again, so it may stay out of date.
+        for name in [name for name in self._outdated_names if name != except_name]:
+            del self._outdated_names[name]
+            exposure = exposure_of(self.desk, self.desk.instruments[name])
+            for shared_limit, usage_by_name in self._usage_by_limit.items():
+                old_usage = usage_by_name.get(name, ZERO)
+                usage_by_name[name] = shared_limit.usage(exposure)
+                self._total_usage[shared_limit] += usage_by_name[name] - old_usage
+        return self._total_usage[limit] - self._usage_by_limit[limit].get(except_name, ZERO)
 
-    def bounds(self, exposure: Exposure, side: int) -> Iterator[Bound]:
-        """Yield what each risk limit leaves for an entry on this side. Limits that it does not use are left out."""
+    def for_entry(self, exposure: Exposure, side: int) -> Iterator[LimitHeadroom]:
+        """Yield the room that each risk limit leaves for an entry on this side, if the entry uses that limit."""
         for limit in self.limits:
-            rate = limit.rate(exposure, side)
-            if rate > ZERO:
-                used = self.others(limit, exposure.instrument.name) + limit.uses_towards(exposure, side)
-                yield Bound(limit, (limit.most(self.equity) - used) / rate, used, rate)
+            usage_per_notional = limit.usage_per_notional(exposure, side)
+            if usage_per_notional > ZERO:
+                usage = self.usage_by_others(limit, exposure.instrument.name) + limit.usage_before_entry(exposure, side)
+                free_notional = (limit.capacity(self.equity) - usage) / usage_per_notional
+                yield LimitHeadroom(limit, free_notional, usage, usage_per_notional)
 
-    def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
-        """Divide the free capacity of the book-wide risk limits among simultaneous entries.
+    def allocate(self, requested: NotionalByEntry, exposures: Mapping[str, Exposure]) -> Allocation:
+        """Divide the free capacity under the book-wide limits among simultaneous entries, pro rata."""
+        grants_by_limit: dict[Limit, NotionalByEntry] = {}
+        granted: NotionalByEntry = {}
 
-        `asks` is the wanted notional by (instrument, side). Return each limit that cannot fit them all, with the
-        notional that it grants to each entry, in proportion to its need. The tightest limit is divided first, and what
-        its entries then cannot use under other limits goes to the remaining entries (progressive filling).
-        """
-        shares: dict[Limit, Asks] = {}
-        settled: Asks = {}
+        # The tightest limit goes first. What its entries then cannot use under the other limits is left to the rest.
         while True:
-            # Find the limit under which the entries that are not settled yet lack the largest part of their need.
-            cuts = {x: self._cut(x, asks | settled, settled, exposures) for x in self._used if x not in shares}
-            lacking = {limit: part for limit, (part, _) in cuts.items() if part}
-            if not lacking:
+            open_limits = [limit for limit in self._usage_by_limit if limit not in grants_by_limit]
+            cut = self._deepest_cut(open_limits, requested | granted, granted, exposures)
+            if cut is None:
                 break
-            tightest = max(lacking, key=lacking.__getitem__)
-            _, shares[tightest] = cuts[tightest]
-            settled |= shares[tightest]
+            grants_by_limit[cut.limit] = cut.grants
+            granted |= cut.grants
 
-        self.stretch = self._stretches(asks | settled, exposures) if len(exposures) > 1 else {}
-        return shares
+        # Prices move before the fills, so several instruments must also share the headroom that is left.
+        price_tolerance = self._price_tolerance(requested | granted, exposures) if len(exposures) > 1 else {}
+        return Allocation(grants_by_limit, price_tolerance)
 
-    def _stretches(self, granted: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
+    def _deepest_cut(
+        self, limits: list[Limit], notionals: NotionalByEntry, fixed: NotionalByEntry, exposures: Mapping[str, Exposure]
+    ) -> _Cut | None:
+        """Return the pro rata cut under the limit that reduces simultaneous entries most, or None if they fit all.
+
+        The entries in `fixed` have already been cut by a tighter limit, and keep their size.
+        """
+        deepest = None
+        for limit in limits:
+            demand = self._demand(limit, notionals, fixed, exposures)
+            if demand.excess_usage <= ZERO or not demand.flexible_notionals:
+                continue
+
+            # The fraction is at most 1, because entries cannot give up more than they need.
+            fraction = demand.excess_usage / max(demand.excess_usage, demand.flexible_usage)
+            if deepest is None or fraction > deepest.fraction:
+                grants = {key: notionals[key] - fraction * need for key, need in demand.flexible_notionals.items()}
+                deepest = _Cut(limit, fraction, grants)
+        return deepest
+
+    def _price_tolerance(self, granted: NotionalByEntry, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
         """Return, for each shared limit, the factor by which all simultaneous entries may grow before they break it.
 
-        `granted` is the notional that each entry is approved for. If it fills for no more than that times the factor,
-        the limit holds for all of them together, however their prices move.
+        If each fills for no more than its `granted` notional times the factor, the limit holds however prices move.
         """
         factors = {}
-        for limit in self._used:
-            excess, _, _ = self._needs(limit, granted, {}, exposures)
-            rates = {(name, side): limit.rate(exposures[name], side) for name, side in granted}
-            total = sum((rate * granted[key] for key, rate in rates.items() if rate > ZERO), ZERO)
-            if total > ZERO:
-                factors[limit] = ONE + max(-excess, ZERO) / total
+        for limit in self._usage_by_limit:
+            spare_usage = max(-self._demand(limit, granted, {}, exposures).excess_usage, ZERO)
+            granted_usage = ZERO
+            for (name, side), notional in granted.items():
+                usage_per_notional = limit.usage_per_notional(exposures[name], side)
+                if usage_per_notional > ZERO:
+                    granted_usage += usage_per_notional * notional
+            if granted_usage > ZERO:
+                factors[limit] = ONE + spare_usage / granted_usage
         return factors
 
-    def _cut(self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]) -> tuple[Decimal, Asks]:
-        """Return the share of their need that the unsettled entries lack under a limit, and what each then gets."""
-        excess, unsettled, needs = self._needs(limit, asks, settled, exposures)
-        if excess <= ZERO or not needs:
-            return ZERO, {}
+    def _demand(
+        self, limit: Limit, notionals: NotionalByEntry, fixed: NotionalByEntry, exposures: Mapping[str, Exposure]
+    ) -> _Demand:
+        """Return how much of a shared limit simultaneous entries need, and by how much that exceeds its headroom.
 
-        # The share is at most 1: the unsettled entries cannot give up more than they need.
-        lacking = excess / max(excess, unsettled)
-        return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
-
-    def _needs(
-        self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]
-    ) -> tuple[Decimal, Decimal, Asks]:
-        """Return by how much the entries exceed a limit, how much of it the unsettled ones need, and each one's need.
-
-        The excess is negative if they fit. A reversal first takes over the headroom of its old side.
+        An entry is flexible unless it is in `fixed`, where a tighter limit has already set its size.
         """
-        headroom = limit.most(self.equity) - self.others(limit)
-        needs: Asks = {}  # in notional
-        largest: dict[str, tuple[Decimal, bool]] = {}  # by instrument: (need in the limit's unit, is unsettled)
-        for (name, side), notional in asks.items():
+        free_usage = limit.capacity(self.equity) - self.usage_by_others(limit)
+        flexible_notionals: NotionalByEntry = {}
+        largest_need_by_name: dict[str, tuple[Decimal, bool]] = {}
+        for (name, side), notional in notionals.items():
             exposure = exposures[name]
-            rate = limit.rate(exposure, side)
-            if rate <= ZERO:
+            usage_per_notional = limit.usage_per_notional(exposure, side)
+            if usage_per_notional <= ZERO:
                 continue
-            is_unsettled = (name, side) not in settled
 
-            # The need is what the instrument would use with this entry, less what it uses now.
-            need = max(limit.uses_towards(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
-            needs[name, side] = need / rate if is_unsettled else ZERO
+            # An entry needs only the growth of its instrument's usage. So a reversal takes over that of its old side.
+            usage_after = limit.usage_before_entry(exposure, side) + usage_per_notional * notional
+            need = max(usage_after - self._usage_by_limit[limit].get(name, ZERO), ZERO)
+            is_flexible = (name, side) not in fixed
+            flexible_notionals[name, side] = need / usage_per_notional if is_flexible else ZERO
 
             # Of an instrument's two stop entries only one fills, so only the larger counts.
-            largest[name] = max((need, is_unsettled), largest.get(name, (ZERO, False)))
+            largest_need_by_name[name] = max((need, is_flexible), largest_need_by_name.get(name, (ZERO, False)))
 
-        total = sum((need for need, _ in largest.values()), ZERO)
-        unsettled = sum((need for need, is_unsettled in largest.values() if is_unsettled), ZERO)
-        return total - headroom, unsettled, needs
+        total_usage = sum((need for need, _ in largest_need_by_name.values()), ZERO)
+        flexible_usage = sum((need for need, is_flexible in largest_need_by_name.values() if is_flexible), ZERO)
+        return _Demand(total_usage - free_usage, flexible_usage, flexible_notionals)
 
-    def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
-        """Return the times and instruments of the two oldest pending exits or cancels that will free this limit.
+    def oldest_reductions(self, limit: Limit) -> list[PendingReduction]:
+        """Return the oldest market exits or canceled entries that will free this limit, in at most two instruments.
 
-        Two are enough, because an entry ignores only those of its own instrument.
+        Two are enough, because an entry ignores only the reductions in its own instrument.
         """
-        placed_at: dict[str, int] = {}
-        users = (name for name, used in self._used[limit].items() if used > ZERO)
-        for name in users:
+        reductions = []
+        for name, usage in self._usage_by_limit[limit].items():
+            if usage <= ZERO:
+                continue
             for order in self.desk.instruments[name].orders.working.values():
                 is_canceled_entry = order.params.role == "entry" and order.is_canceling
                 is_market_exit = order.params.role != "entry" and not (order.params.limit or order.is_canceling)
                 if is_canceled_entry or is_market_exit:
-                    placed_at.setdefault(name, order.placed_at)
-        return sorted((at, name) for name, at in placed_at.items())[:2]
+                    reductions.append(PendingReduction(order.placed_at, name))
+                    break  # the working orders are kept oldest first
+        return sorted(reductions)[:2]
 
 
 def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, str]:
@@ -185,21 +246,25 @@ def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, s
     """
     exposures = {name: exposure_of(desk, desk.instruments[name]) for name in weights}
     scale = ONE
-    binding = ""
+    binding_limit_name = ""
     for limit in limits_of(desk):
-        if not weights or limit.most(ZERO):  # a limit that allows something without equity is a fixed amount
+        is_fixed_amount = limit.capacity(equity=ZERO) != 0
+        if is_fixed_amount or not weights:
             continue
 
         # Weights are shares of equity, so they are measured against an equity of 1.
-        parts = [exact(abs(x)) * limit.rate(exposures[name], 1 if x > 0 else -1) for name, x in weights.items()]
-        needed = sum(parts, ZERO) if limit.is_shared else max(parts)
-        most = limit.most(ONE)
-        if needed > most * ROUNDING and most / needed < scale:
-            scale = most / needed
-            binding = limit.name
+        capacity = limit.capacity(equity=ONE)
+        usages = [
+            exact(abs(weight)) * limit.usage_per_notional(exposures[name], 1 if weight > 0 else -1)
+            for name, weight in weights.items()
+        ]
+        usage = sum(usages, ZERO) if limit.is_shared else max(usages)
+        if usage > capacity * ROUNDING_TOLERANCE and capacity / usage < scale:
+            scale = capacity / usage
+            binding_limit_name = limit.name
 
     # Rounding to a float must not lift the weights above the limit.
     factor = float(scale)
     if exact(factor) > scale:
         factor = nextafter(factor, 0.0)
-    return factor, binding
+    return factor, binding_limit_name

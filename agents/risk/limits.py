@@ -1,7 +1,9 @@
 """The limits on size. Each is a sum over instruments that grows in proportion to an entry's notional.
 
-That one form serves to cut an entry, to share headroom among many, to scale weights, and to check resting entries
-again. Working entries count as filled, at the last price or their own if that is higher, and exits as not filled.
+That one form serves to cut an entry, to divide headroom among many, to scale weights, and to check resting entries
+again. Working entries count as filled, at the last price or theirs if that is higher, and exits as not filled.
+
+A limit's *usage* and *capacity* are in its own unit, such as notional, margin or quantity.
 """
 
 from collections.abc import Callable, Container, Iterator
@@ -14,95 +16,96 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.ledger.money import ONE, ZERO, exact, figure
 from quorum.ledger.rates import converted
+from quorum.schemas.book.book import Instrument
+
+Weight = Callable[[Instrument], Decimal]
+"""Returns how much of a limit one unit of an instrument's notional uses."""
 
 
 class Exposure(Struct, gc=False):
-    """The largest long and short position in an instrument if its open entries fill.
-
-    Amounts are in the book's currency.
-    """
+    """The largest long and short position in an instrument if its working entries fill."""
 
     instrument: InstrumentState
     price: Decimal
-    unit: Decimal
-    """Notional of one unit, at the last price or at a higher one that an entry waits for."""
-    long: Decimal
-    """The quantity if every entry on that side fills. `short` is that of the other side."""
-    short: Decimal
+    """The last price."""
+    unit_value: Decimal
+    """The notional of one unit in the book's currency, at the last price or at a higher one that an entry waits for."""
+    long_quantity: Decimal
+    short_quantity: Decimal
 
     @property
     def larger_side(self) -> int:
         """1 if the largest long position exceeds the largest short one, and otherwise -1."""
-        return 1 if self.long > self.short else -1
+        return 1 if self.long_quantity > self.short_quantity else -1
 
-    def on(self, side: int) -> Decimal:
-        """Return the long (`side` 1) or short (-1) notional, including open entry orders, in the book's currency."""
-        return (self.long if side > 0 else self.short) * self.unit
+    def notional_on(self, side: int) -> Decimal:
+        """Return the long (`side` 1) or short (-1) notional, including working entries, in the book's currency."""
+        return (self.long_quantity if side > 0 else self.short_quantity) * self.unit_value
 
 
-def exposure_of(desk: Desk, instrument: InstrumentState, highest: Decimal = ZERO) -> Exposure:
-    """Return an instrument's position plus its open entries, for the risk limits.
+def exposure_of(desk: Desk, instrument: InstrumentState, entry_price: Decimal = ZERO) -> Exposure:
+    """Return an instrument's position plus its working entries, for the risk limits.
 
-    `highest` is a proposed entry's price.
+    It is valued at the highest of the last price, the entries' prices, and the `entry_price` of a proposed one.
     """
     position = instrument.position.quantity
-    long = max(ZERO, position)
-    short = ZERO if position > ZERO else -position
+    long_quantity = max(ZERO, position)
+    short_quantity = ZERO if position > ZERO else -position
+    highest_price = entry_price
     for order in instrument.orders.working.values():
         params = order.params
         if params.role != "entry":
             continue
         if params.side > 0:
-            long += order.open_quantity
+            long_quantity += order.open_quantity
         else:
-            short += order.open_quantity
-        highest = max(highest, params.trigger or params.limit or ZERO)
+            short_quantity += order.open_quantity
+        highest_price = max(highest_price, params.trigger or params.limit or ZERO)
 
-    price = exact(instrument.market.price)
-    return Exposure(instrument, price, valuation.unit_value(desk, instrument, max(highest, abs(price))), long, short)
+    last_price = exact(instrument.market.price)
+    unit_value = valuation.unit_value(desk, instrument, max(highest_price, abs(last_price)))
+    return Exposure(instrument, last_price, unit_value, long_quantity, short_quantity)
 
 
 class Limit:
-    """A limit on the gross notional of all instruments, in percent of equity.
-
-    It is the base class of all limits on size.
-    """
+    """A limit on the gross notional of all instruments, in percent of equity, and the base class of all others."""
 
     is_shared = True
-    """Whether it adds up several instruments."""
+    """Whether the limit adds up several instruments."""
     is_temporary = False
     """Whether the headroom comes back as orders fill, so that a rebalance enters the rest later."""
-    bounds_fill = True
-    """Whether a higher price at the fill could break it."""
+    depends_on_fill_price = True
+    """Whether a higher price at the fill could break the limit."""
 
     def __init__(self, desk: Desk, name: str, value: Decimal) -> None:
         self.desk = desk
         self.name = name
         self.value = value
-        self.text = figure(value)
+        """The value of the limit's setting."""
+        self.value_text = figure(value)
 
-    def most(self, equity: Decimal) -> Decimal:
+    def capacity(self, equity: Decimal) -> Decimal:
         """Return the total usage that this risk limit allows at the given equity."""
         return equity * self.value / 100
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
         """Return how much of this risk limit one unit of long or short notional uses."""
         return ONE
 
-    def uses(self, exposure: Exposure) -> Decimal:
-        """Return how much of this risk limit an instrument's position and open entries use."""
-        return self.uses_towards(exposure, exposure.larger_side)
+    def usage(self, exposure: Exposure) -> Decimal:
+        """Return how much of this risk limit an instrument's position and working entries use."""
+        return self.usage_before_entry(exposure, exposure.larger_side)
 
-    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
-        """Return how much of this risk limit an instrument already uses in a new entry's direction.
+    def usage_before_entry(self, exposure: Exposure, side: int) -> Decimal:
+        """Return how much of this risk limit an instrument already uses on a new entry's side.
 
         An opposite position does not count, because it is closed first.
         """
-        return self.rate(exposure, side) * exposure.on(side)
+        return self.usage_per_notional(exposure, side) * exposure.notional_on(side)
 
-    def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
+    def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal | None:
         """Convert this limit's usage to the unit of its setting, for the log; None if that is impossible."""
-        return total * 100 / equity if equity else None
+        return usage * 100 / equity if equity else None
 
 
 class PositionLimit(Limit):
@@ -111,51 +114,53 @@ class PositionLimit(Limit):
     is_shared = False
 
 
-class Weighted(Limit):
+class WeightedLimit(Limit):
     """A risk limit on a weighted sum of notionals, such as the exposure of a group of instruments or their margin."""
 
-    def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[InstrumentState], Decimal]) -> None:
+    def __init__(self, desk: Desk, name: str, value: Decimal, weight: Weight) -> None:
         super().__init__(desk, name, value)
-        self._rates = [weight(each) for each in desk.instrument_list]
+        self._weights = [weight(instrument.spec) for instrument in desk.instrument_list]
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return self._rates[exposure.instrument.index]
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        return self._weights[exposure.instrument.index]
 
 
-class Quantity(Weighted):
-    """A risk limit on the quantity held of one symbol, summed over the venues at which it is listed."""
+class QuantityLimit(WeightedLimit):
+    """A risk limit on the quantity of one symbol, summed over its listings."""
 
-    bounds_fill = False
+    depends_on_fill_price = False
 
-    def most(self, equity: Decimal) -> Decimal:
+    def capacity(self, equity: Decimal) -> Decimal:
         return self.value
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
-        # One unit of notional is 1 / `unit` of quantity. Without a price, the rate is 0.
-        return exposure.unit and super().rate(exposure, side) / exposure.unit
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        """Return the quantity of this symbol that one unit of notional buys; 0 while it has no price."""
+        if exposure.unit_value == 0:
+            return exposure.unit_value
+        return super().usage_per_notional(exposure, side) / exposure.unit_value
 
-    def shown(self, total: Decimal, equity: Decimal) -> Decimal:
-        return total
+    def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal:
+        return usage
 
 
-class OrderSize(Limit):
+class OrderSizeLimit(Limit):
     """A risk limit on the notional of a single order."""
 
     is_shared = False
     is_temporary = True
 
-    def most(self, equity: Decimal) -> Decimal:
+    def capacity(self, equity: Decimal) -> Decimal:
         return self.value
 
-    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
+    def usage_before_entry(self, exposure: Exposure, side: int) -> Decimal:
         return ZERO
 
-    def shown(self, total: Decimal, equity: Decimal) -> Decimal:
-        return total
+    def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal:
+        return usage
 
 
-class Net(Limit):
-    """A risk limit on net exposure.
+class NetExposureLimit(Limit):
+    """A risk limit on the net long or the net short exposure.
 
     An opposite position offsets it only once filled, and not while it is being closed.
     """
@@ -164,155 +169,180 @@ class Net(Limit):
 
     def __init__(self, desk: Desk, name: str, value: Decimal, side: int) -> None:
         super().__init__(desk, name, value)
-        self._side = side
+        self._limited_side = side
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return Decimal(side * self._side)
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        return Decimal(side * self._limited_side)
 
-    def uses(self, exposure: Exposure) -> Decimal:
+    def usage(self, exposure: Exposure) -> Decimal:
+        """Return an instrument's notional on the limited side, less that of a position which hedges it."""
         instrument = exposure.instrument
 
-        # The hedge is the opposite position, less what its working exits will close.
-        exits = (x.open_quantity for x in instrument.orders.working.values() if x.params.role == "exit")
-        hedge = max(instrument.position_on(-self._side) - sum(exits, ZERO), ZERO)
-        return exposure.on(self._side) - hedge * valuation.unit_value(self.desk, instrument, abs(exposure.price))
+        # What the working exits will close is no longer a hedge.
+        orders = instrument.orders.working.values()
+        exit_quantity = sum((order.open_quantity for order in orders if order.params.role == "exit"), ZERO)
+        hedge_quantity = max(instrument.position_on(-self._limited_side) - exit_quantity, ZERO)
+        hedge_notional = hedge_quantity * valuation.unit_value(self.desk, instrument, abs(exposure.price))
+        return exposure.notional_on(self._limited_side) - hedge_notional
 
 
-class Cash(Limit):
+class CashLimit(Limit):
     """A risk limit on the equity that is tied up in purchases, initial margin and fees.
 
-    A spot short ties up its notional.
+    Its value is the percentage of equity that must stay free. A spot short ties up its notional.
     """
 
-    def most(self, equity: Decimal) -> Decimal:
-        return equity - super().most(equity)
+    def capacity(self, equity: Decimal) -> Decimal:
+        return equity - super().capacity(equity)
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return _initial(exposure.instrument) + valuation.fee_rate(self.desk, exposure.instrument, side)
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        instrument = exposure.instrument
+        return _initial_margin_rate(instrument.spec) + valuation.fee_rate(self.desk, instrument, side)
 
-    def uses(self, exposure: Exposure) -> Decimal:
+    def usage(self, exposure: Exposure) -> Decimal:
+        """Return the equity that an instrument's position and working entries tie up."""
         instrument = exposure.instrument
         side = exposure.larger_side
 
-        # The margin of a cross position follows its value. Any other position ties up a share of its cost, and its
-        # unrealized gain, which is part of equity but cannot be spent.
+        # The margin of a cross position is a share of its value. That of any other is a share of its cost, and its
+        # unrealized gain is tied up too: it counts as equity, but cannot be spent.
         value = valuation.position_value(self.desk, instrument)
-        base = (
-            value
-            if _is_cross(instrument)
-            else converted(instrument.position.cost, valuation.exchange_rate(self.desk, instrument))
-        )
-        position = value - base + abs(base) * _initial(instrument)
+        if _is_cross_margined(instrument.spec):
+            margined_value = value
+        else:
+            margined_value = converted(instrument.position.cost, valuation.exchange_rate(self.desk, instrument))
+        position_usage = value - margined_value + abs(margined_value) * _initial_margin_rate(instrument.spec)
 
-        # Working entries will tie up their margin and their fees, too.
-        unfilled = exposure.on(side) - abs(instrument.position.quantity) * exposure.unit
-        entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(instrument)
-        return position + entries
+        # Working entries will tie up their margin and their fees. A subclass adds its own share separately.
+        unfilled_notional = exposure.notional_on(side) - abs(instrument.position.quantity) * exposure.unit_value
+        entries_usage = unfilled_notional
+        if unfilled_notional != 0:
+            margin_and_fees = unfilled_notional * CashLimit.usage_per_notional(self, exposure, side)
+            entries_usage = margin_and_fees + self._min_fee(instrument)
+        return position_usage + entries_usage
 
-    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
+    def usage_before_entry(self, exposure: Exposure, side: int) -> Decimal:
+        """Return the equity that an instrument ties up on a new entry's side, with the fees that the entry causes."""
         instrument = exposure.instrument
         min_fee = self._min_fee(instrument)
 
         # The new order may cost the venue's minimum fee, however small it is.
-        if exposure.on(side):
-            return self.uses(exposure) + min_fee
+        if exposure.notional_on(side) != 0:
+            return self.usage(exposure) + min_fee
 
         # A reversal frees what the old position ties up, but pays a fee to close it.
-        closed = abs(valuation.position_value(self.desk, instrument))
-        closing_fee = closed and closed * valuation.fee_rate(self.desk, instrument, side) + min_fee
+        closed_notional = abs(valuation.position_value(self.desk, instrument))
+        closing_fee = closed_notional
+        if closed_notional != 0:
+            closing_fee = closed_notional * valuation.fee_rate(self.desk, instrument, side) + min_fee
         return min_fee + closing_fee
 
-    def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
-        return super().shown(equity - total, equity)
+    def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal | None:
+        return super().in_setting_unit(equity - usage, equity)
 
     def _min_fee(self, instrument: InstrumentState) -> Decimal:
+        """Return the venue's minimum fee for an order, in the book's currency."""
         return self.desk.book.venue.at(instrument.name).min_fee * valuation.exchange_rate(self.desk, instrument)
 
 
-class Liquidation(Cash):
-    """A risk limit that keeps enough equity for cross-margined positions to survive an adverse move of a
-    given percent.
-    """
+class LiquidationLimit(CashLimit):
+    """A risk limit that keeps enough equity for cross-margined positions to survive an adverse move of `value` %."""
 
-    def most(self, equity: Decimal) -> Decimal:
+    def capacity(self, equity: Decimal) -> Decimal:
         return equity
 
-    def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return super().rate(exposure, side) + self._extra(exposure.instrument, side)
+    def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        return super().usage_per_notional(exposure, side) + self._reserve_rate(exposure.instrument.spec, side)
 
-    def uses(self, exposure: Exposure) -> Decimal:
+    def usage(self, exposure: Exposure) -> Decimal:
         side = exposure.larger_side
-        return super().uses(exposure) + exposure.on(side) * self._extra(exposure.instrument, side)
+        return super().usage(exposure) + exposure.notional_on(side) * self._reserve_rate(exposure.instrument.spec, side)
 
-    def shown(self, total: Decimal, equity: Decimal) -> None:
+    def in_setting_unit(self, usage: Decimal, equity: Decimal) -> None:
         return None
 
-    def _extra(self, instrument: InstrumentState, side: int) -> Decimal:
-        """Return the loss in the move plus the maintenance margin after it, less the initial margin, per notional."""
-        margin = _maintenance(instrument)
-        return margin - _initial(instrument) + (1 - side * margin) * self.value / 100 if _is_cross(instrument) else ZERO
+    def _reserve_rate(self, spec: Instrument, side: int) -> Decimal:
+        """Return the equity, per unit of notional, that surviving the adverse move needs beyond the initial margin."""
+        if not _is_cross_margined(spec):
+            return ZERO
+
+        # Equity must cover the loss, and then the maintenance margin. That margin follows the price, so the move
+        # lowers it for a long and raises it for a short.
+        maintenance_rate = _maintenance_margin_rate(spec)
+        cost_of_move = (1 - side * maintenance_rate) * self.value / 100
+        return maintenance_rate - _initial_margin_rate(spec) + cost_of_move
 
 
-def _is_cross(instrument: InstrumentState) -> bool:
-    return instrument.spec.kind != "spot" and instrument.spec.margin_mode == "cross"
+def _is_cross_margined(spec: Instrument) -> bool:
+    return spec.kind != "spot" and spec.margin_mode == "cross"
 
 
-def _initial(instrument: InstrumentState) -> Decimal:
-    return ONE / instrument.spec.leverage
+def _initial_margin_rate(spec: Instrument) -> Decimal:
+    return ONE / spec.leverage
 
 
-def _maintenance(instrument: InstrumentState) -> Decimal:
-    return exact(instrument.spec.maintenance_margin_pct) / 100
+def _maintenance_margin_rate(spec: Instrument) -> Decimal:
+    return exact(spec.maintenance_margin_pct) / 100
 
 
-def _of_contracts(rate: Callable[[InstrumentState], Decimal]) -> Callable[[InstrumentState], Decimal]:
-    return lambda instrument: ZERO if instrument.spec.kind == "spot" else rate(instrument)
+def _for_derivatives(weight: Weight) -> Weight:
+    """Return this weight for futures and perpetuals, and 0 for spot instruments."""
+    return lambda spec: ZERO if spec.kind == "spot" else weight(spec)
 
 
-def _among(names: Container[str]) -> Callable[[InstrumentState], Decimal]:
-    return lambda instrument: Decimal(instrument.spec.is_among(names))
+def _membership_in(names: Container[str]) -> Weight:
+    """Return a weight of 1 for the instruments with these names, and 0 for all others."""
+    return lambda spec: Decimal(spec.is_among(names))
 
 
 def limits_of(desk: Desk) -> list[Limit]:
     """Return the book's enabled limits on position size and exposure, in the order in which they are applied."""
-    return desk.derived(_limits)
+    return desk.derived(_build_limits)
 
 
-def _limits(desk: Desk) -> list[Limit]:
-    """Build a limit for each setting that is on. To add a limit on size, add its line here."""
-    values = desk.exact
+def _build_limits(desk: Desk) -> list[Limit]:
+    """Build a limit for each risk setting that is on. To add a limit on size, add its line here."""
+    settings = desk.exact
     limits: list[Limit] = []
 
     # Positions and exposure
-    for symbol, most in desk.limits.max_quantity.items():
-        limits.append(Quantity(desk, "max_quantity", most, _among([symbol])))
-    if "max_position_pct" in values:
-        limits.append(PositionLimit(desk, "max_position_pct", values["max_position_pct"]))
-    if "max_exposure_pct" in values:
-        limits.append(Limit(desk, "max_exposure_pct", values["max_exposure_pct"]))
-    if "max_net_exposure_pct" in values:
-        limits += [Net(desk, "max_net_exposure_pct", values["max_net_exposure_pct"], side) for side in (1, -1)]
+    for symbol, max_quantity in desk.limits.max_quantity.items():
+        limits.append(QuantityLimit(desk, "max_quantity", max_quantity, _membership_in([symbol])))
+    if "max_position_pct" in settings:
+        limits.append(PositionLimit(desk, "max_position_pct", settings["max_position_pct"]))
+    if "max_exposure_pct" in settings:
+        limits.append(Limit(desk, "max_exposure_pct", settings["max_exposure_pct"]))
+    if "max_net_exposure_pct" in settings:
+        limits += [
+            NetExposureLimit(desk, "max_net_exposure_pct", settings["max_net_exposure_pct"], side) for side in (1, -1)
+        ]
     for label, group in desk.limits.groups.items():
-        limits.append(Weighted(desk, f"groups.{label}", exact(group.max_exposure_pct), _among(group.instruments)))
+        weight = _membership_in(group.instruments)
+        limits.append(WeightedLimit(desk, f"groups.{label}", exact(group.max_exposure_pct), weight))
 
-    limits += _limits_on_margin(desk)
-    if "max_order_notional" in values:
-        limits.append(OrderSize(desk, "max_order_notional", values["max_order_notional"]))
+    limits += _build_margin_limits(desk)
+    if "max_order_notional" in settings:
+        limits.append(OrderSizeLimit(desk, "max_order_notional", settings["max_order_notional"]))
     return limits
 
 
-def _limits_on_margin(desk: Desk) -> Iterator[Limit]:
-    """Yield the limits on cash and margin. A book with derivatives is always bound by their leverage."""
-    values = desk.exact
-    if "min_cash_pct" in values:
-        yield Cash(desk, "min_cash_pct", values["min_cash_pct"])
-    elif desk.book.has_derivatives:
-        yield Cash(desk, "leverage", ZERO)
-    for name, rate in ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance):
-        if name in values:
-            yield Weighted(desk, name, values[name], _of_contracts(rate))
-    if "min_liquidation_distance_pct" in values and desk.book.has_derivatives:
-        yield Liquidation(desk, "min_liquidation_distance_pct", values["min_liquidation_distance_pct"])
+def _build_margin_limits(desk: Desk) -> Iterator[Limit]:
+    """Yield a limit for each setting on cash and margin that is on."""
+    settings = desk.exact
+    if "min_cash_pct" in settings:
+        yield CashLimit(desk, "min_cash_pct", settings["min_cash_pct"])
+    elif desk.book.has_derivatives:  # even without a setting, their initial margin must not exceed the equity
+        yield CashLimit(desk, "leverage", ZERO)
+
+    margin_rates = {
+        "max_initial_margin_pct": _initial_margin_rate,
+        "max_maintenance_margin_pct": _maintenance_margin_rate,
+    }
+    for name, margin_rate in margin_rates.items():
+        if name in settings:
+            yield WeightedLimit(desk, name, settings[name], _for_derivatives(margin_rate))
+    if "min_liquidation_distance_pct" in settings and desk.book.has_derivatives:
+        yield LiquidationLimit(desk, "min_liquidation_distance_pct", settings["min_liquidation_distance_pct"])
 
 
 def withdrawable(desk: Desk) -> Decimal:
@@ -321,13 +351,17 @@ def withdrawable(desk: Desk) -> Decimal:
     exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active]
 
     # Without derivatives there is no margin to leave. Cash from short sales is not equity, so it stays.
-    if all(each.instrument.spec.kind == "spot" for each in exposures):
+    if all(exposure.instrument.spec.kind == "spot" for exposure in exposures):
         return min(valuation.cash(desk), equity)
 
-    # Each limit allows some usage per unit of equity, so the present usage needs a least equity.
-    on_margin = [x for x in limits_of(desk) if isinstance(x, Liquidation) or x.name.endswith("margin_pct")]
-    needed = ZERO
-    for limit in Cash(desk, "leverage", ZERO), *on_margin:
-        used = sum((limit.uses(each) for each in exposures), ZERO)
-        needed = max(needed, used / limit.most(ONE))
-    return equity - needed
+    margin_limits = [
+        limit for limit in limits_of(desk) if isinstance(limit, LiquidationLimit) or limit.name.endswith("margin_pct")
+    ]
+    leverage_limit = CashLimit(desk, "leverage", ZERO)
+
+    # Each limit allows some usage per unit of equity, so the present usage requires a minimum of equity.
+    required_equity = ZERO
+    for limit in leverage_limit, *margin_limits:
+        usage = sum((limit.usage(exposure) for exposure in exposures), ZERO)
+        required_equity = max(required_equity, usage / limit.capacity(equity=ONE))
+    return equity - required_equity

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from decimal import Decimal
+from typing import Literal
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
@@ -9,130 +10,154 @@ from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import RETRY_S, Rejection
-from quorum.agents.risk.approvals import caps_at_stop
-from quorum.agents.risk.checks import halted, reward_to_risk
-from quorum.agents.risk.headroom import ROUNDING, Headroom, scale_of_weights
+from quorum.agents.risk import decisions
+from quorum.agents.risk.approvals import poll_risk_file_about_stop
+from quorum.agents.risk.checks import check_reward_to_risk, restriction_rejection
+from quorum.agents.risk.headroom import ROUNDING_TOLERANCE, Headroom, scale_of_weights
 from quorum.agents.risk.limits import Exposure, exposure_of
 from quorum.agents.state.goals import PriceLevel, Trade
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeRejected
+from quorum.schemas.events.decisions import StopApproved, StopProposed
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
+
+# Weights
 
 
 def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Decimal) -> float:
-    """Return the common factor that scales a portfolio's weights down to the risk limits, keeping their proportions."""
-    values = {name: float(valuation.position_value(desk, desk.instruments[name])) for name in sorted(desk.active)}
-    held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
-    wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
-    scale, limit = scale_of_weights(desk, weights)
-    desk.emit(PortfolioScaled, desk.book.name, wanted.id, scale=scale, limit=limit)
+    """Log a portfolio's wanted weights, and return the common factor that scales them down to the risk limits."""
+    # The log shows the present weights beside the wanted ones.
+    present_weights = {}
+    for name in sorted(desk.active):
+        value = float(valuation.position_value(desk, desk.instruments[name]))
+        if value != 0.0:
+            present_weights[name] = round(value / (float(equity) or 1.0), 6)
+    wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=present_weights)
+
+    scale, binding_limit_name = scale_of_weights(desk, weights)
+    desk.emit(PortfolioScaled, desk.book.name, wanted.id, scale=scale, limit=binding_limit_name)
     return scale
 
 
-def scale_again(desk: Desk) -> None:
+def rescale_weights(desk: Desk) -> None:
     """Rescale the unfinished entries of a rebalance after the risk limits have changed, keeping their proportions."""
-    targets = {name: signal.stated for name, signal in desk.signals.items() if signal.stated}
-    targets = {name: stated for name, stated in targets.items() if stated.unit == "weight"}
-    weights = {name: leg.size for name, stated in targets.items() for leg in stated.target.legs if leg.size}
+    targets = {
+        name: signal.stated for name, signal in desk.signals.items() if signal.stated and signal.stated.unit == "weight"
+    }
+    # The target for a weight has one leg, whose size is that weight.
+    weights = {name: leg.size for name, received in targets.items() for leg in received.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
-    for name, stated in targets.items():
-        rescale(desk.instruments[name].routed_listing, stated, scale)
+    for name, received in targets.items():
+        rescale(desk.instruments[name].routed_listing, received, scale)
 
 
-def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, stop: Decimal | None) -> bool | None:
+# Wider stops
+
+
+def review_wider_stop(
+    desk: Desk, instrument: InstrumentState, trade: Trade, stop: Decimal | None
+) -> Literal["approved", "rejected", "pending"]:
     """Run the risk checks on widening a position's stop to `stop`, or removing it (None), and log the decision.
 
-    Return whether it is approved, or None while the user's own risk checks have yet to answer.
+    The result is `pending` while the user's risk file has yet to answer.
     """
     entry_price = trade.rolled.entry_price if trade.rolled else instrument.entry_price()
     entry_price = max(entry_price, FINEST_TICK)
 
     # A stop that can lose money must meet every limit that an entry's stop must meet.
-    rejection = halted(desk, instrument)
+    rejection = restriction_rejection(desk, instrument)
     risks_loss = stop is None or trade.side * (stop - entry_price) < ZERO
     if risks_loss and not rejection:
-        rejection = _too_wide(desk, instrument, trade, entry_price, stop)
+        rejection = _wide_stop_rejection(desk, instrument, trade, entry_price, stop)
     if risks_loss and not rejection and desk.book.risk.code:
-        exceeded = caps_at_stop(desk, instrument, trade.side, entry_price, stop)
-        if exceeded is None:
-            return None
-        if exceeded:
-            rejection = Rejection("risk rule", exceeded[0].check, value=exceeded[0].reason)
+        exceeded_caps = poll_risk_file_about_stop(desk, instrument, trade.side, entry_price, stop)
+        if exceeded_caps is None:
+            return "pending"
+        if exceeded_caps:
+            first_cap = exceeded_caps[0]
+            rejection = Rejection("risk rule", first_cap.check, value=first_cap.reason)
 
     name = instrument.name
     proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
     if rejection:
-        why = {
-            "reason": rejection.reason,
-            "limit": rejection.limit,
-            "limit_value": rejection.limit_value,
-            "value": rejection.value,
-        }
-        desk.emit(TradeRejected, name, proposal.id, instrument=name, proposal=proposal.id, adds=True, **why)
-        return False
+        # Like an add, a wider stop would have raised the risk of a position that stays open.
+        decisions.log_rejection(desk, instrument, proposal.id, rejection, manual_request_id="", is_add=True)
+        return "rejected"
     desk.emit(StopApproved, name, proposal.id, instrument=name, stop_price=stop)
-    return True
+    return "approved"
 
 
-def _too_wide(
-    desk: Desk, instrument: InstrumentState, trade: Trade, entry: Decimal, stop: Decimal | None
+def _wide_stop_rejection(
+    desk: Desk, instrument: InstrumentState, trade: Trade, entry_price: Decimal, stop: Decimal | None
 ) -> Rejection | None:
-    """Return a denial if a position with this entry price would risk too much at a new stop, or gain too little."""
+    """Return a rejection if a position would risk too much equity at a new stop, or too much for its reward."""
+    side = trade.side
     if desk.limits.sizing == "risk_per_trade":
-        # Without a stop, the whole entry price counts as the loss per unit.
-        loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
-        most = desk.exact["risk_per_trade_pct"]
-        quantity = max(kept(instrument, trade.side).quantity, instrument.position_with_entries(trade.side))
-        if (
-            isinstance(loss, Rejection)
-            or quantity * valuation.unit_value(desk, instrument, exact(loss)) * 100 > valuation.equity(desk) * most
-        ):
-            return Rejection("the stop is too wide", "risk_per_trade_pct", figure(most))
+        max_risk_pct = desk.exact["risk_per_trade_pct"]
+        too_wide = Rejection("the stop is too wide", "risk_per_trade_pct", figure(max_risk_pct))
+
+        # Without a stop, the whole entry price can be lost.
+        unit_loss = loss_at_stop(desk, instrument, side, entry_price, PriceLevel(stop)) if stop else float(entry_price)
+        if isinstance(unit_loss, Rejection):
+            return too_wide
+        quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
+        loss = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
+        if loss * 100 > valuation.equity(desk) * max_risk_pct:
+            return too_wide
+
     if desk.limits.min_reward_to_risk:
-        is_passed, least, ratio = reward_to_risk(desk, instrument, entry, stop, trade.take_profit)
-        if not is_passed:
-            return Rejection("the stop is too wide", "min_reward_to_risk", str(least), str(ratio))
+        min_ratio = desk.exact["min_reward_to_risk"]
+        result = check_reward_to_risk(min_ratio, entry_price, stop, trade.take_profit, instrument.spec.tick_size)
+        if not result.is_passed:
+            return Rejection("the stop is too wide", "min_reward_to_risk", str(result.limit_value), str(result.value))
     return None
 
 
-def oversized(desk: Desk) -> Iterator[InstrumentState]:
-    """Yield the instruments whose working entries no longer fit the limits."""
+# Resting entries
+
+
+def review_working_entries(desk: Desk) -> Iterator[InstrumentState]:
+    """Check the working entries against the limits at today's prices. Yield the instruments whose entries break one."""
     # All limits are checked each hour, or each bar if bars are longer. Net exposure is checked at every decision,
     # because a hedge may have gone.
-    is_due = desk.now >= desk.risk_state.next_review_at
-    if is_due:
-        every = max(RETRY_S, desk.bar_s) * NS_PER_S
-        desk.risk_state.next_review_at = (desk.now // every + 1) * every
+    is_full_review = desk.now >= desk.risk_state.next_review_at
+    if is_full_review:
+        interval_ns = max(RETRY_S, desk.bar_s) * NS_PER_S
+        desk.risk_state.next_review_at = (desk.now // interval_ns + 1) * interval_ns
     elif not desk.limits.max_net_exposure_pct:
         return
 
-    headroom = None
+    headroom = None  # built only if there is a working entry
     for name in sorted(desk.active):
         instrument = desk.instruments[name]
-        if not instrument.orders.working:
+        orders = instrument.orders.working
+        if not orders:
             continue
-        entries = [x for x in instrument.orders.working.values() if x.params.role == "entry" and not x.is_canceling]
-        for side in dict.fromkeys(order.params.side for order in entries):
-            headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING)
-            bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
+        entries = [order for order in orders.values() if order.params.role == "entry" and not order.is_canceling]
+        for side in dict.fromkeys(entry.params.side for entry in entries):
+            headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING_TOLERANCE)
+            rooms = headroom.for_entry(_exposure_at_highest_fill(desk, instrument, side), side)
 
             # Between the full reviews only temporary limits count, of which net exposure is one.
-            if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_temporary):
+            if any(room.free_notional < ZERO for room in rooms if is_full_review or room.limit.is_temporary):
                 yield instrument
                 break
 
 
-def _at_own_prices(desk: Desk, instrument: InstrumentState, side: int) -> Exposure:
-    """Return an exposure at the highest price at which its entries can fill. A rally does not enlarge a limit below."""
+def _exposure_at_highest_fill(desk: Desk, instrument: InstrumentState, side: int) -> Exposure:
+    """Return an instrument's exposure, valued at the highest price at which its working entries on a side can fill.
+
+    So a rally does not enlarge a buy limit that rests below the market.
+    """
     exposure = exposure_of(desk, instrument)
-    prices = []
+    last_price = exposure.price
+    fill_prices = []
     for order in instrument.orders.working.values():
         params = order.params
         if params.role == "entry" and params.side == side:
-            # A buy stop and a sell limit fill above the market, and the other two below it.
-            own_price = params.trigger or params.limit or exposure.price
-            fills_above = bool(params.trigger) == (side > 0)
-            prices.append(max(own_price, exposure.price) if fills_above else min(own_price, exposure.price))
-    exposure.unit = valuation.unit_value(desk, instrument, abs(max(prices)))
+            # A buy stop and a sell limit fill above the market, and a buy limit and a sell stop below it.
+            order_price = params.trigger or params.limit or last_price
+            fills_above = side > 0 if params.trigger else side < 0
+            fill_prices.append(max(order_price, last_price) if fills_above else min(order_price, last_price))
+    exposure.unit_value = valuation.unit_value(desk, instrument, abs(max(fill_prices)))
     return exposure

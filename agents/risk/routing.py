@@ -1,4 +1,4 @@
-"""Sends the entry of a symbol that is listed on several venues to the cheapest after fees.
+"""Sends the entry of a symbol that has listings on several venues to the cheapest after fees.
 
 The book holds the symbol at one venue at a time. Its goal moves to another listing only while it has nothing there.
 """
@@ -15,7 +15,6 @@ from quorum.agents.policy.rejections import MAX_LAG_NS, Rejection
 from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import dry_run
 from quorum.agents.risk.headroom import ApprovedSize
-from quorum.agents.state.goals import Goal
 from quorum.ledger.money import ZERO, exact, moved_by_bps, plain
 from quorum.schemas.events.decisions import Route
 
@@ -23,74 +22,85 @@ from quorum.schemas.events.decisions import Route
 def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -> list[OrderIntent]:
     """Choose the cheapest venue for a new position. Return the entries if that is this venue, and otherwise none."""
     # After a late fill at another venue, that position is closed first.
-    if any(each.position.quantity for each in instrument.listings if each is not instrument):
+    if any(listing.position.quantity != 0 for listing in instrument.listings if listing is not instrument):
         agenda.wait_for_headroom(desk, instrument)
         return []
 
     # A position that has begun here stays here.
     is_entering = any(order.params.role == "entry" for order in instrument.orders.working.values())
-    is_asked = instrument.pending.confirmations or instrument.pending.risk_file_checks
-    if is_entering or is_asked or instrument.position_on(instrument.goal.side):
+    awaits_approval = bool(instrument.pending.confirmations or instrument.pending.risk_file_checks)
+    if is_entering or awaits_approval or instrument.position_on(instrument.goal.side) > 0:
         return entries
 
-    # Each listing is tried with the first entry. The best has the lowest net price to buy, or the highest to sell.
-    first = entries[0]
-    routes = {each: _route(desk, each, instrument.goal, first) for each in instrument.listings}
-    usable = [each for each in instrument.listings if not routes[each].excluded]
-    if not usable:  # another listing may come back first
-        for each in instrument.listings:
-            each.watch_next_close()
+    # Each listing is tried with the first entry.
+    first_entry = entries[0]
+    routes = {listing: _route_via(desk, listing, first_entry) for listing in instrument.listings}
+    usable = [listing for listing in instrument.listings if not routes[listing].excluded]
+    if not usable:  # any of them may come back first
+        for listing in instrument.listings:
+            listing.watch_next_close()
 
-    # The goal moves to a better venue, which is decided next. It waits while a position here is still being closed.
-    best = min(usable, key=lambda each: routes[each].net_price * first.leg.side, default=instrument)
+    # The best has the lowest net price to buy, or the highest to sell. The goal moves there, and is decided next.
+    # It waits while a position here is still being closed.
+    best = min(usable, key=lambda listing: routes[listing].net_price * first_entry.leg.side, default=instrument)
     if best is not instrument:
-        if not (instrument.position.quantity or instrument.orders.working):
+        if instrument.position.quantity == 0 and not instrument.orders.working:
             move_to_listing(instrument, best)
             instrument.deferral = None
             agenda.mark_dirty(desk, best)
         return []
 
     # The goal stays here even if no listing is usable. It must not enter at a price that lags the other venues'.
-    if _lags(instrument):
-        earlier = instrument.deferral
+    if _has_lagging_price(instrument):
+        previous_deferral = instrument.deferral
         instrument.deferral = None
-        reject(desk, instrument, first, Rejection("stale price"), earlier)
+        reject(desk, first_entry, Rejection("stale price"), previous_deferral)
         return []
-    first.routes = tuple(routes.values()) if usable else ()
+    first_entry.routes = tuple(routes.values()) if usable else ()
     return entries
 
 
-def _lags(listing: InstrumentState) -> bool:
+def _has_lagging_price(listing: InstrumentState) -> bool:
     """Return whether a listing's price is too old to compare with the newest one of its symbol."""
-    return max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS
+    newest_at = max(other.market.priced_at for other in listing.listings)
+    return newest_at - listing.market.priced_at > MAX_LAG_NS
 
 
-def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> ApprovedSize | Rejection:
-    """Size and check a copy of an entry by a listing's own price and lots."""
-    leg = replace(entry.leg)
-    if entry.leg is goal.market_leg:
-        only_leg = replace(goal, market_leg=leg, resting_entries=[])
-    else:
-        only_leg = replace(goal, market_leg=None, resting_entries=[leg])
-    with tried_at(listing, only_leg):
-        rejection = size_entries(desk, listing, max(valuation.equity(desk), ZERO))
-        return rejection or dry_run(
-            desk, OrderIntent(listing, leg, entry.params, leg.quantity, leg.stop, leg.take_profit)
-        )
+def _route_via(desk: Desk, listing: InstrumentState, entry: OrderIntent) -> Route:
+    """Return an entry's price after fees at one listing, and the reason why risk would reject it there, if any."""
+    outcome = Rejection("stale price") if _has_lagging_price(listing) else _dry_run_at(desk, listing, entry)
+    excluded_reason = outcome.reason if isinstance(outcome, Rejection) else ""
 
-
-def _route(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> Route:
-    """Return what an entry would cost at one listing after fees, and why it could not be placed there, if so."""
-    tried = Rejection("stale price") if _lags(listing) else _try_at(desk, listing, goal, entry)
-    excluded = tried.reason if isinstance(tried, Rejection) else ""
-
-    # An order that rests in the book pays the maker's fee.
+    # An order that rests in the order book pays the maker's fee. A limit rests if it is short of the last price, a
+    # market entry if the execution style says so, and a stop entry never.
     price = max(exact(listing.market.price), ZERO)
     side = entry.leg.side
     limit = entry.params.limit
-    rests = side * (price - limit) > ZERO if limit else desk.book.execution.rests
-    fees = desk.book.venue.at(listing.name)
-    fee_bps = fees.in_bps(listing.spec, listing.market.price, side, rests=rests and not entry.params.trigger)
+    would_rest = side * (price - limit) > ZERO if limit else desk.book.execution.rests
+    is_maker = would_rest and not entry.params.trigger
+    fee_bps = desk.book.venue.at(listing.name).in_bps(listing.spec, listing.market.price, side, rests=is_maker)
 
-    net = max(moved_by_bps(price, side * fee_bps), ZERO)
-    return Route(instrument=listing.name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)
+    net_price = max(moved_by_bps(price, side * fee_bps), ZERO)
+    return Route(
+        instrument=listing.name,
+        price=plain(price),
+        fee_bps=fee_bps,
+        net_price=plain(net_price),
+        excluded=excluded_reason,
+    )
+
+
+def _dry_run_at(desk: Desk, listing: InstrumentState, entry: OrderIntent) -> ApprovedSize | Rejection:
+    """Return the size that an entry would get at another listing's price and lot size, or its rejection there."""
+    # Sizing changes a goal, so it runs on a copy that has only this entry's leg.
+    goal = entry.instrument.goal
+    leg = replace(entry.leg)
+    if entry.leg is goal.market_leg:
+        single_leg_goal = replace(goal, market_leg=leg, resting_entries=[])
+    else:
+        single_leg_goal = replace(goal, market_leg=None, resting_entries=[leg])
+
+    with tried_at(listing, single_leg_goal):
+        if rejection := size_entries(desk, listing, max(valuation.equity(desk), ZERO)):
+            return rejection
+        return dry_run(desk, OrderIntent(listing, leg, entry.params, leg.quantity, leg.stop, leg.take_profit))

@@ -1,6 +1,7 @@
-"""The limit on the number of positions, `risk.max_positions`. Each symbol that is held or ordered takes one slot.
+"""The limit on the number of positions, `risk.max_positions`. Each symbol with a position or an entry takes one slot.
 
-Under it, a new position is entered whole or not at all. A sliver would take a slot from a signal that could use it.
+Under this limit, a new position is entered whole or not at all. A sliver would take a slot from a signal that could
+use it.
 """
 
 from decimal import Decimal
@@ -8,23 +9,24 @@ from decimal import Decimal
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 
-WHOLE = Decimal("0.9")
-"""Share of its size from which a position counts as whole. With four slots of 25 %, fees and the gains of the first
+MIN_SHARE_OF_WHOLE = Decimal("0.9")
+"""The share of its size from which a position counts as whole. With four slots of 25 %, fees and the gains of the first
 three leave a little less than 25 % for the last, which would otherwise never be used."""
 
 
-def taken(desk: Desk) -> set[str]:
-    """Return the symbols that take a slot, by their lead listings."""
+def symbols_with_slot(desk: Desk) -> set[str]:
+    """Return the symbols that take a slot under `max_positions`, each by the name of its primary listing."""
     # A future keeps its slot between the exit from one contract and the entry into the next.
     candidates = (desk.instruments[name] for name in (*desk.active, *desk.predecessors))
     return {instrument.primary.name for instrument in candidates if _takes_slot(instrument)}
 
 
 def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether an entry would open a position under the limit. An add, a reversal and a roll have their slot."""
+    """Return whether an entry needs a free slot under `max_positions`. An add, a reversal and a roll have theirs."""
     return desk.limits.max_positions is not None and not any(map(_takes_slot, instrument.listings))
 
 
 def _takes_slot(instrument: InstrumentState) -> bool:
+    """Return whether an instrument has a position or a working entry, or a future is being rolled into it."""
     is_rolling_in = instrument.trade is not None and instrument.trade.rolled is not None
     return bool(instrument.position_with_entries(1) or instrument.position_with_entries(-1) or is_rolling_in)

@@ -1,11 +1,12 @@
-"""The risk stage decides how much of each wanted entry may be placed. It never holds back an exit.
+"""The risk stage decides how much of each wanted entry may be placed. It never blocks an exit.
 
-Receives:  order intents, portfolio weights, wider stops, and the answers of the user's own risk checks.
-Owns:      `state/risk.py`: why entries are held back, the pending approvals, and the count of today's orders.
+Receives:  order intents, portfolio weights, wider stops, and the answers of the user's risk file.
+Owns:      `state/risk.py`: why entries are deferred, the pending approvals, and the count of today's entries.
 Emits:     `TradeProposed`, and then `TradeApproved` or `TradeRejected`; `ConfirmationRequested` and `CheckRequested`.
 
-An entry goes through `screen` (halts and lessons), `check` (the table in `checks.py`) and `approve` (the table in
-`limits.py`). The goal is then told the size that was approved, or that its entry was refused for good.
+An entry goes through `screen` (restrictions and lessons), `check_entries` (the table in `checks.py`) and
+`approve_entries` (the table in `limits.py`). Its goal then settles for the approved size, or drops an entry that is
+rejected for good.
 """
 
 from quorum.agents.desk import Desk
@@ -13,27 +14,29 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk import approvals
 from quorum.agents.risk.approvals import drop_unused_check
 from quorum.agents.risk.decisions import approve_exit
-from quorum.agents.risk.entries import approve, check, log_increases, screen
-from quorum.agents.risk.reviews import allows_wider_stop, oversized, scale_weights
+from quorum.agents.risk.entries import approve_entries
+from quorum.agents.risk.proposals import log_increases
+from quorum.agents.risk.reviews import review_wider_stop, review_working_entries, scale_weights
 from quorum.agents.risk.routing import route
+from quorum.agents.risk.screening import check_entries, screen
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.targets import EntryChecked
 
 __all__ = [
-    "allows_wider_stop",
-    "approve",
+    "approve_entries",
     "approve_exit",
-    "check",
+    "check_entries",
     "drop_unused_check",
-    "end_wait",
+    "end_deferral",
     "log_increases",
     "on_decision",
     "on_event",
     "on_instrument_settings",
     "on_settings",
-    "oversized",
+    "review_wider_stop",
+    "review_working_entries",
     "route",
     "scale_weights",
     "screen",
@@ -41,13 +44,14 @@ __all__ = [
 
 
 def on_event(desk: Desk, event: Event) -> None:
-    """Take the answer of the user's risk checks, or a corporate action that makes the pending questions obsolete."""
+    """Store an answer of the user's risk file, or cancel the pending approvals after a corporate action."""
     instrument = desk.instruments.get(event.key)
     match event:
         case EntryChecked() if instrument:
-            approvals.record_check(desk, instrument, event)
+            approvals.record_check_answer(desk, instrument, event)
         case CorporateActionApplied() if instrument and event.action != "dividend":
-            approvals.end_all(desk, instrument, "the position has changed since")
+            # A split or a delisting changes the quantities that the approvals were asked for.
+            approvals.cancel_all(desk, instrument, "the position has changed since")
 
 
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
@@ -57,8 +61,8 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
         approvals.end_obsolete(desk, instrument)
 
 
-def end_wait(desk: Desk, instrument: InstrumentState) -> None:
-    """Forget why an instrument's entries were held back, now that it lacks none. A postponed one still waits."""
+def end_deferral(desk: Desk, instrument: InstrumentState) -> None:
+    """Forget why an instrument's entries were deferred, now that it lacks none. A postponed one still waits."""
     if instrument.name not in desk.postponed:
         instrument.deferral = None
 
@@ -69,7 +73,7 @@ def on_settings(desk: Desk) -> None:
 
 
 def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
-    """End an instrument's pending approvals, so that nothing is approved on the old terms."""
-    approvals.end_all(desk, instrument, "new settings")
-    if old.features.bar_s != desk.bar_s:  # a wait counts bars
+    """Cancel an instrument's pending approvals, so that nothing is approved under the old settings."""
+    approvals.cancel_all(desk, instrument, "new settings")
+    if old.features.bar_s != desk.bar_s:  # a deferral counts bars of the old length
         instrument.deferral = None

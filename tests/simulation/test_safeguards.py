@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.policy.rejections import Rejection
+from quorum.agents.risk.checks import ChecksOutcome
 from quorum.agents.state.goals import PriceLevel
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
@@ -52,23 +53,33 @@ class NewTrigger(PriceLevel, frozen=True):
 
 BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
-    "working entries are forgotten": Bug("orders.reconciliation._served_by", serve_nothing, "two entries"),
+    "working entries are forgotten": Bug("orders.reconciliation._entry_served_by", serve_nothing, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.restriction_on", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("orders.stage.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
     "a backlog is traded": Bug("step.is_goal_current", lambda *_: True, "entry on a backlog"),
-    "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
-    "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
-    "other positions use no room": Bug("risk.headroom.Headroom.others", lambda *_: 0, "exposure limit", seed=70),
-    "nobody is asked": Bug("risk.approvals.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
-    "a stop widens unasked": Bug("risk.stage.allows_wider_stop", lambda *_: True, "exits", "ladders"),
+    "the checks are skipped": Bug("risk.checks.run_checks", lambda *_: ChecksOutcome(None, []), "old price", seed=1),
+    "the limits are doubled": Bug(
+        "risk.limits.Limit.capacity", lambda x, equity: equity * x.value / 50, "position limit"
+    ),
+    "other positions use no room": Bug(
+        "risk.headroom.Headroom.usage_by_others", lambda *_: 0, "exposure limit", seed=70
+    ),
+    "nobody is asked": Bug("risk.approvals.needs_confirmation", lambda *_: False, "unconfirmed", "breakers", 8),
+    "a stop widens unasked": Bug("risk.stage.review_wider_stop", lambda *_: "approved", "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),
     "a reset wakes nothing": Bug("agenda.mark_all_dirty", lambda _: None, "stuck", seed=21),
     "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),
     "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm", seed=43),
-    "a halt is imagined": Bug("risk.checks.halted", lambda *_: Rejection("breaker", "drawdown"), "false refusal"),
-    "a fresh price counts as stale": Bug("risk.checks.apply", lambda *_: Rejection("stale price"), "false refusal"),
-    "a reason is invented": Bug("risk.checks.apply", lambda *_: Rejection("declined"), "false refusal"),
-    "a limit leaves no room": Bug("risk.limits.Limit.most", lambda *_: Decimal(0), "false refusal"),
+    "a halt is imagined": Bug(
+        "risk.checks.restriction_rejection", lambda *_: Rejection("breaker", "drawdown"), "false refusal"
+    ),
+    "a fresh price counts as stale": Bug(
+        "risk.checks.run_checks", lambda *_: ChecksOutcome(Rejection("stale price"), []), "false refusal"
+    ),
+    "a reason is invented": Bug(
+        "risk.checks.run_checks", lambda *_: ChecksOutcome(Rejection("declined"), []), "false refusal"
+    ),
+    "a limit leaves no room": Bug("risk.limits.Limit.capacity", lambda *_: Decimal(0), "false refusal"),
     "a loss is imagined": Bug("breakers.losses.check_equity", imagine_loss, "false alarm", seed=1),
     "a limit entry never ends": Bug("goals.styles.lifetime_s", lambda _: 10**8, "entry", "style"),
     "a limit entry crosses": Bug("goals.styles.moved_by_bps", lambda price, _: 2 * price, "entry", "style"),

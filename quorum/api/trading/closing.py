@@ -6,7 +6,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.commands.manual_trades import changed_since, in_words
+from quorum.agents.commands.manual_trades import position_change_message, position_in_words
 from quorum.api.idempotent_commands import Receipt
 from quorum.api.served_books import ServedBooks
 from quorum.projection.timeline.timeline import Timeline
@@ -29,7 +29,7 @@ async def close_position(
     """
     until = time.monotonic() + wait_s
     timeline = await sources.open(book)
-    changed = changed_since(instrument, meant, _held(timeline, instrument))
+    changed = position_change_message(instrument, meant, _held(timeline, instrument))
     receipt = await send(objection=changed and f"{changed}; nothing was sent")
     if receipt.status != "done":  # so far, that only means that risk has approved the order
         return receipt
@@ -43,9 +43,13 @@ async def close_position(
 
     await sources.until(is_closed, until - time.monotonic())
     if is_closed():
-        again = f". The book has entered again, and is {in_words(now)}" if (now := _held(timeline, instrument)) else ""
+        again = (
+            f". The book has entered again, and is {position_in_words(now)}"
+            if (now := _held(timeline, instrument))
+            else ""
+        )
         return replace(receipt, detail=f"The position in {instrument} is closed{again}")
-    left = in_words(_held(timeline, instrument))
+    left = position_in_words(_held(timeline, instrument))
     detail = f"the position in {instrument} is still {left}; watch the book's orders, or if urgent, act at the venue"
     return replace(receipt, status="closing", detail=detail)
 

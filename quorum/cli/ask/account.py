@@ -135,8 +135,9 @@ class UserAccount:
         if atrs := desk.book.strategy.stop_atr:
             stop = exact(instrument.market.price) - side * atr_distance(instrument, atrs, instrument.spec.tick_size)
 
-        bounds = Headroom(desk, self._equity).bounds(exposure_of(desk, instrument), side)
-        shares = {each.limit.name: each.limit.most(self._equity) / each.used for each in bounds if each.left < ZERO}
+        rooms = Headroom(desk, self._equity).for_entry(exposure_of(desk, instrument), side)
+        exceeded = [room for room in rooms if room.free_notional < ZERO]
+        shares = {room.limit.name: room.limit.capacity(self._equity) / room.usage for room in exceeded}
         if not shares:
             return _Target(held, stop=stop)
         tightest = min(shares, key=shares.__getitem__)

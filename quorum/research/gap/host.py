@@ -209,7 +209,7 @@ class GapHost(Backtest):
         desk.events = []
         advance_to(desk, command)
         if is_allowed(desk, command):
-            manual_trades.answer(desk, replace(command, confirmation=own))
+            manual_trades.on_answer(desk, replace(command, confirmation=own))
         return desk.events
 
     def _route(self, events: list[Event]) -> None:

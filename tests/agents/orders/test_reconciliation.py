@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.orders.reconciliation import NOT_WANTED, awaits_own_exit
+from quorum.agents.orders.reconciliation import NOT_WANTED, awaits_exit_before_reentry
 from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
@@ -104,7 +104,7 @@ def test_an_entry_awaits_its_own_exit_only_on_the_side_that_was_left(again: str,
     set_position(scene, "long")
     leave(scene)
     scene.send(wants(2, again, limit=95 if waits else 105))
-    assert awaits_own_exit(scene.desk.instruments[BTC]) == waits
+    assert awaits_exit_before_reentry(scene.desk.instruments[BTC]) == waits
 
 
 @both_sides

@@ -20,7 +20,7 @@ BUGS = {
     "missed-question-is-dropped": Bug(
         "desk", 2, "agents.consensus.questions", "can_wait = now", "can_wait = 0 and now"
     ),
-    "rotation-stays-cut": Bug("desk", 30, "agents.risk.entries", "cut.is_final = False", "cut.is_final = True"),
+    "rotation-stays-cut": Bug("desk", 30, "agents.risk.entries", "size.is_final = False", "size.is_final = True"),
     "strategy-ignores-a-split": Bug(
         "strategy",
         60,

@@ -49,7 +49,7 @@ BUGS = {
         "desk", 0, "agents.delivery", "follow_order_end(desk, event)  #", "pass  #"
     ),
     "canceled-exits-do-not-count": Bug(
-        "desk", 0, "agents.orders.reconciliation", "canceling += order.open_quantity", "pass"
+        "desk", 0, "agents.orders.reconciliation", "canceling_quantity += order.open_quantity", "pass"
     ),
     "forgets-contents-at-restart": Bug(
         "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_trusted(line))", "pass"

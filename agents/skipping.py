@@ -23,7 +23,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, trading_date_of
 from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import Predictions
+from quorum.agents.state.consensus import InstrumentCalls
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stop_error
 from quorum.market.bar_block import BarBlock
@@ -85,14 +85,14 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     # The range also ends where a tick could start or end the scoring of a voter's call.
     open_calls = _calls_scored_by_ticks(desk, instrument)
     if open_calls:
-        since = max(since, open_calls.last_start)
-        until = min(until, open_calls.next_end)
+        since = max(since, open_calls.last_started_at)
+        until = min(until, open_calls.unchanged_until)
     return QuietRange(instrument.quiet_from, instrument.quiet_to, since, until)
 
 
-def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Predictions | None:
+def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> InstrumentCalls | None:
     """Return an instrument's open calls, unless they are scored on daily bars."""
-    return desk.voting.outcomes.of.get(instrument.name) if desk.bar_s < DAY_S else None
+    return desk.voting.outcomes.calls.get(instrument.name) if desk.bar_s < DAY_S else None
 
 
 def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int) -> int:
@@ -190,7 +190,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
 
     open_calls = _calls_scored_by_ticks(desk, instrument)
     if open_calls:
-        scoring.follow_range(open_calls, float(prices.max()), float(prices.min()))
+        scoring.widen_pending_range(open_calls, float(prices.max()), float(prices.min()))
 
     if desk.book.breakers.max_move_pct:
         # A tick cannot have occurred after it was observed, whatever its source's clock says.

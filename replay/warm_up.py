@@ -141,9 +141,9 @@ class Past:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
             for instrument, bars in zip(desk.instrument_list, tables, strict=False):
                 shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)
-                chart.learn(desk, instrument, _candles(shown, periods.bar_s))
+                chart.rebuild_candles(desk, instrument, _candles(shown, periods.bar_s))
                 own = (each for each in self._actions if each.key == instrument.name)
-                chart.note_past_split(desk, instrument.name, last_split_at(own))
+                chart.record_past_split(desk, instrument.name, last_split_at(own))
 
     def _less_dividends(self, bars: Floats, instrument: str, bar_s: int) -> Floats:
         return less_dividends(bars, [each for each in self._actions if each.key == instrument], bar_s * NS_PER_S)

@@ -6,7 +6,7 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import PromptCharts, readings_in
+from quorum.agents.consensus.chart import PromptCharts, archived_readings
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.settings import new_desk
@@ -75,7 +75,7 @@ class WarmUpBuilder:
         Raises ValueError if an indicator fails on the data, or if its history is too long for one message.
         """
         book = self._book
-        names = [*self._chart.series, *self._chart.optional]
+        names = [*self._chart.series, *self._chart.optional_series]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
         names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])]
         own = [[each for each in actions if each.key == instrument.id] for instrument in book.instruments]
@@ -92,7 +92,7 @@ class WarmUpBuilder:
                 adjusted_until=min(now, max([(int(bars[-1, 0]) + 1) * interval_ns, *(x.occurred_at for x in own[k])])),
                 split_at=last_split_at(own[k]),
                 bars=tuple(map(self._bar, less_dividends(bars[-self._sent :, 1:], own[k], interval_ns).tolist())),
-                readings=tuple(x for name in names for x in readings_in(published, name, k, instrument.id, now))[
+                readings=tuple(x for name in names for x in archived_readings(published, name, k, instrument.id, now))[
                     :MAX_ITEMS
                 ],
             )

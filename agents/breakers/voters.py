@@ -2,7 +2,7 @@
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
-from quorum.agents.rollout.stages import panel_of
+from quorum.agents.rollout.trials import panel_of
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import ANALYSIS, VerdictFailed, VerdictGiven
 

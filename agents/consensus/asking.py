@@ -1,58 +1,63 @@
-"""Puts a question to the models, and notes whose answers are awaited."""
+"""Sends a question to the models, and opens the vote on it."""
 
 from msgspec.structs import replace
 
 from quorum.agents.consensus import second_round, tally
-from quorum.agents.consensus.briefing import briefed
+from quorum.agents.consensus.briefing import with_briefs
 from quorum.agents.desk import Desk
 from quorum.agents.rollout import rounds
-from quorum.agents.rollout.stages import panel_of
+from quorum.agents.rollout.trials import panel_of
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.verdicts import QuestionAsked
 
 
 def ask(desk: Desk, draft: QuestionAsked) -> None:
-    """Send a question to the models that it names.
-
-    If it names none, ask the cheap screening model first, or else all.
-    """
-    if _is_in_backlog(desk, draft):  # it has waited for a search of documents
+    """Send a question to the models that it names. If it names none, ask the cheap screening model, or else all."""
+    # An outage may have begun while the question waited for a document search.
+    if _is_skipped_in_backlog(desk, draft):
         return
+
+    screening_model = desk.book.analysts.screen
     if draft.models:
         _send(desk, draft)
-    elif screen := desk.book.analysts.screen:
-        state = desk.voting.screen
-        state.asked[draft.question] = _send(desk, replace(draft, models=(screen,)))
-        state.due = min(state.due, draft.deadline_at)
+    elif screening_model:
+        screen = desk.voting.screen
+        screen.unanswered[draft.question] = _send(desk, replace(draft, models=(screening_model,)))
+        screen.due = min(screen.due, draft.deadline_at)
     else:
         ask_panel(desk, draft)
 
 
 def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
-    """Send a question to all models except the screening model, and mark those whose answers are measured but do not
-    vote.
-    """
-    _, asked, shadows = panel_of(desk, draft.question)
-    draft = replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows]))
+    """Send a question to all models except the screening model. Shadows are asked and scored, but have no vote."""
+    panel = panel_of(desk, draft.question)
+    shadows = tuple([model for model in panel.asked if model in panel.shadows])
+    draft = replace(draft, models=panel.asked, shadows=shadows)
+
     if desk.book.consensus.second_round:
-        half_ns = max(0, draft.deadline_at - desk.now) // 2  # the second round gets half of the time
-        asked_first = _send(desk, draft, reserved_ns=half_ns)
-        second_round.expect(desk, asked_first)
+        second_round_ns = max(0, draft.deadline_at - desk.now) // 2  # each round gets half of the time
+        first_round = _send(desk, draft, reserved_ns=second_round_ns)
+        second_round.store_first_round(desk.voting.first_rounds, first_round)
     else:
         _send(desk, draft)
 
 
 def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsked:
-    """Emit a question. Its id does not depend on the book's trades, so a what-if with other limits asks the same.
+    """Emit a question, start collecting votes on it, and return it as the models get it.
 
     The models must answer `reserved_ns` before the vote ends.
     """
-    sent = replace(briefed(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
-    if _is_in_backlog(desk, draft):  # the screen was asked before the outage, so the vote ends without answers
-        tally.expect_votes(desk, draft)
-        return sent
+    question = replace(with_briefs(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
 
-    asked = desk.publish(sent, derived_id(draft.question, ",".join(draft.models), desk.now))
+    # The screening model was asked before the outage. Its vote is opened all the same, and ends without answers.
+    if _is_skipped_in_backlog(desk, draft):
+        tally.expect_votes(desk, draft)
+        return question
+
+    # The id does not depend on the book's trades, so a what-if run with other limits finds the recorded answers.
+    event_id = derived_id(draft.question, ",".join(draft.models), desk.now)
+    asked = desk.publish(question, event_id)
+
     # An analysis that a person has requested is neither voted on nor scored.
     if not asked.is_analysis:
         rounds.add_question(desk, asked)
@@ -60,6 +65,9 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
     return asked
 
 
-def _is_in_backlog(desk: Desk, draft: QuestionAsked) -> bool:
-    """Return whether the book is catching up after an outage. A vote would then cost money, and open no position."""
+def _is_skipped_in_backlog(desk: Desk, draft: QuestionAsked) -> bool:
+    """Return whether a question is not sent because the book is catching up after an outage.
+
+    A vote would then cost money, and open no position. A person's request is still answered.
+    """
     return desk.now < desk.breakers.catching_up_until and draft.trigger != "request"

@@ -1,4 +1,7 @@
-"""Decides what each voter gets of a question: its role, its inputs, and whose opinions it hears."""
+"""Decides what each voter gets of a question: its role, its inputs, and whose opinions it hears.
+
+A question has one shared prompt. A `Brief` says how that prompt is changed for one model.
+"""
 
 from collections.abc import Sequence
 
@@ -10,36 +13,40 @@ from quorum.schemas.events.verdicts import Brief, OpinionPart, PromptPart, Quest
 from quorum.schemas.voter_inputs import INPUTS
 
 
-def briefed(book: Book, draft: QuestionAsked) -> QuestionAsked:
-    """Return a question with a `Brief` (a change to the prompt) for each model that is asked differently."""
-    briefs = tuple([brief for model in draft.models if (brief := _brief(book, model, draft.prompt))])
-    return replace(draft, briefs=briefs)
+def with_briefs(book: Book, draft: QuestionAsked) -> QuestionAsked:
+    """Return a question with a `Brief` (a change to the shared prompt) for each model that is asked differently."""
+    briefs = [_brief_for(book, model, draft.prompt) for model in draft.models]
+    return replace(draft, briefs=tuple([brief for brief in briefs if brief]))
 
 
 def prompt_of(book: Book, model: str, prompt: Sequence[PromptPart]) -> tuple[PromptPart, ...]:
     """Return the version of a prompt that one model sees, after its role and its choice of inputs are applied."""
-    brief = _brief(book, model, prompt)
+    brief = _brief_for(book, model, prompt)
     return brief.applied_to(prompt) if brief else tuple(prompt)
 
 
-def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None:
-    """Return how a prompt changes for a model, or None if it does not."""
+def _brief_for(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None:
+    """Return how a question's shared prompt changes for one model, or None if the model sees it as it is."""
     settings = book.models[model]
+    model_template = book.own_prompt(model)
+    template = model_template or book.analysts.prompt
+
+    # The shared prompt may have texts for another model's template, although this one has no placeholder for them.
+    hides_texts = False
+    if template is not None and "texts" not in template.shows:
+        hides_texts = any(type(section) is TextPart for section in prompt)
+
     # In a second round the prompt ends with the voters' opinions, and each model may see different ones.
     has_opinions = type(prompt[-1]) is OpinionPart
-    own_prompt = book.own_prompt(model)
-    template = own_prompt or book.analysts.prompt
-    hides_texts = (
-        template is not None and "texts" not in template.shows and any(type(part) is TextPart for part in prompt)
-    )
-    if not (settings.role or own_prompt or hides_texts or has_opinions) and settings.inputs == INPUTS:
+    has_all_inputs = settings.inputs == INPUTS
+    if has_all_inputs and not (settings.role or model_template or hides_texts or has_opinions):
         return None
 
     brief = Brief(
         model=model,
         role=settings.role,
-        inputs=tuple([each for each in INPUTS if each in settings.inputs]),
-        text=own_prompt.text if own_prompt else "",
+        inputs=tuple([name for name in INPUTS if name in settings.inputs]),
+        text=model_template.text if model_template else "",
         hides_texts=hides_texts,
     )
     return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

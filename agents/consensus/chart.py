@@ -1,16 +1,20 @@
-"""Stores the recent candles and external data, such as funding rates, that the models' prompts show."""
+"""Stores the recent candles and the readings of external series, such as funding rates, that prompts show.
+
+A reading's `about` is the time that its value describes. A later reading with the same `about` is a revision.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.consensus.figures import FIGURES, reach_ns
+from quorum.agents.consensus.figures import FIGURES, history_needed_ns
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import RecentCandles
+from quorum.agents.state.consensus import RecentCandles, Voting
 from quorum.market.bars import Candle
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
@@ -22,171 +26,199 @@ from quorum.schemas.periods import NEXT_EARNINGS, SHARES
 from quorum.series.quoted import QUOTED, of_quote
 
 RETURN_BARS = (1, 5, 20)
-"""The spans over which an instrument is compared with its market."""
+"""An instrument's return is compared with its market's over these numbers of bars."""
+BRIDGING_BARS = 20
+"""This many of the book's own bars are stored to bridge the wait for its warm-up history."""
 
 
 class PromptCharts:
-    """Which candles and external series must be stored for a book's prompt.
-
-    Raises BookError if the book cannot supply them.
-    """
+    """Which candles and external series must be stored to fill the placeholders (slots) of a book's prompt."""
 
     def __init__(self, desk: Desk) -> None:
+        """Work out what the prompt's placeholders need. Raises BookError if the book cannot supply it."""
         self.slots = frozenset(slot.name for slot in desk.book.slots)
         self.sources = tuple(sources_of(desk.book))
 
-        self.kept = {desk.bar_s: 20} if self.sources else {}
-        """Number of candles by length. The book's own come first; they bridge the wait for its history."""
+        candle_counts = {desk.bar_s: BRIDGING_BARS} if self.sources else {}
         if "market" in self.slots:
-            self.kept[desk.bar_s] = max(RETURN_BARS) + 1
-        for each in self.sources:
-            self.kept[each.bar_s] = max(self.kept.get(each.bar_s, 1), each.candles)
-        self.bars_wanted = max([(count + 1) * length // desk.bar_s for length, count in self.kept.items()], default=0)
-        """Number of the book's bars that fill every slot."""
+            candle_counts[desk.bar_s] = max(RETURN_BARS) + 1  # a return over n bars needs n + 1 closes
+        for source in self.sources:
+            candle_counts[source.bar_s] = max(candle_counts.get(source.bar_s, 1), source.candle_count)
+        self.candle_counts = candle_counts
+        """By length in s, this many candles are stored. The length of the book's own bars comes first."""
 
-        self.series = tuple([each.series for each in self.sources if each.series])
-        self.figures = FIGURES if "fundamentals" in self.slots and not desk.book.analysts.mask else {}
-        self.optional = (*self.figures, SHARES, NEXT_EARNINGS) if self.figures else ()
-        """The series that are used if they exist. Those of `series` must."""
+        # The history may begin in the middle of a candle, so it must cover one more.
+        bar_counts = [(count + 1) * length_s // desk.bar_s for length_s, count in candle_counts.items()]
+        self.bars_wanted = max(bar_counts, default=0)
+        """This many of the book's bars fill every slot."""
 
+        self.series = tuple([source.series for source in self.sources if source.series])
+        """These external series must exist."""
 
-def adapt(desk: Desk, before: Book) -> None:
-    """Drop the stored candles that prompts no longer need after a change of settings; all, if the bar
-    length changed.
-    """
-    kept = desk.derived(PromptCharts).kept if before.features.bar_s == desk.bar_s else {}
-    desk.voting.candles = {
-        name: {length: candles for length, candles in own.items() if length in kept}
-        for name, own in desk.voting.candles.items()
-        if name in desk.instruments
-    }
+        # A masked prompt hides which company it is about, and the company's figures would give that away.
+        shows_figures = "fundamentals" in self.slots and not desk.book.analysts.mask
+        self.figures = FIGURES if shows_figures else {}
+        self.optional_series: tuple[str, ...] = (*FIGURES, SHARES, NEXT_EARNINGS) if shows_figures else ()
+        """These external series are shown if they exist."""
 
 
-def candles_of(desk: Desk, instrument: InstrumentState, length_s: int) -> RecentCandles:
-    """Return an instrument's candles of one length."""
-    return desk.voting.candles.setdefault(instrument.name, {}).setdefault(length_s, RecentCandles())
+def on_settings(desk: Desk, old_book: Book) -> None:
+    """Drop the stored candles that prompts no longer need under new settings, or all if the bar length has changed."""
+    has_same_bars = old_book.features.bar_s == desk.bar_s
+    needed_lengths_s = desk.derived(PromptCharts).candle_counts if has_same_bars else {}
+
+    still_needed = {}
+    for name, by_length in desk.voting.candles.items():
+        if name in desk.instruments:
+            still_needed[name] = {
+                length_s: candles for length_s, candles in by_length.items() if length_s in needed_lengths_s
+            }
+    desk.voting.candles = still_needed
+
+
+# Candles
+
+
+def candles_of(voting: Voting, instrument: InstrumentState, length_s: int) -> RecentCandles:
+    """Return the store of an instrument's candles of one length. An empty one is created on first use."""
+    return voting.candles.setdefault(instrument.name, {}).setdefault(length_s, RecentCandles())
 
 
 def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
-    """Add a closed bar to the candles that prompts show, unless the warm-up history already contained it."""
-    for length_s, count in desk.derived(PromptCharts).kept.items():
-        candles = candles_of(desk, instrument, length_s)
-        if length_s != desk.bar_s:  # a longer candle, of which the bar is a part
-            if not candles.closed or bar.start >= candles.closed[-1].end:
-                candles.forming = extend(candles.forming, bar, instrument.calendar, length_s, candles.closed)
-        elif candles.closed and bar.start <= candles.closed[-1].start:
-            return  # it is a repeat; the book's own length comes first, so the longer candles never see it
-        else:
-            candles.closed.append(bar)
-        del candles.closed[:-count]
+    """Add a closed bar to the candles of each length that prompts show, unless the warm-up history had it already."""
+    for length_s, max_count in desk.derived(PromptCharts).candle_counts.items():
+        candles = candles_of(desk.voting, instrument, length_s)
+        closed = candles.closed
+        if length_s == desk.bar_s:
+            # The book's own length comes first, so the longer candles never see a repeated bar either.
+            if closed and bar.start <= closed[-1].start:
+                return
+            closed.append(bar)
+        elif not closed or bar.start >= closed[-1].end:
+            # The bar is merged into a longer candle, which moves to `closed` once it is complete.
+            candles.forming = extend(candles.forming, bar, instrument.calendar, length_s, closed)
+        del closed[:-max_count]
 
 
-def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> None:
+def rebuild_candles(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
-    if not past:
+    if not history:
         return
-    counts_by_length = desk.derived(PromptCharts).kept
-    if not counts_by_length:
+    candle_counts = desk.derived(PromptCharts).candle_counts
+    if not candle_counts:
         return
 
-    # If all stored bars are newer than the history, bars between the two may have been dropped.
-    newer = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
-    if len(newer) >= counts_by_length[desk.bar_s]:
+    # If the store is full of bars that are newer than the history, bars between the two may have been dropped.
+    stored_bars = candles_of(desk.voting, instrument, desk.bar_s).closed
+    newer_bars = [bar for bar in stored_bars if bar.start > history[-1].start]
+    if len(newer_bars) >= candle_counts[desk.bar_s]:
         return
 
     # Stored candles stay only if they are older than the history. The rest are built again.
     for candles in desk.voting.candles[instrument.name].values():
-        candles.closed = [bar for bar in candles.closed if bar.start < past[0].start]
+        candles.closed = [candle for candle in candles.closed if candle.start < history[0].start]
         candles.forming = None
-    for bar in (*past, *newer):
+    for bar in (*history, *newer_bars):
         add_bar(desk, instrument, bar)
 
 
-def note_past_split(desk: Desk, instrument: str, split_at: int) -> None:
+def record_past_split(desk: Desk, instrument_name: str, split_at: int) -> None:
     """Remember a split from before the book's start, after which an older number of shares no longer fits the price."""
-    if split_at and desk.derived(PromptCharts).optional:
-        desk.voting.past_splits[instrument] = split_at
+    if split_at != 0 and desk.derived(PromptCharts).optional_series:
+        desk.voting.past_splits[instrument_name] = split_at
 
 
-def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
+def adjust_candles(voting: Voting, action: CorporateActionApplied) -> None:
     """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
-    def adjusted(bar: Candle) -> Candle:
-        new = bar.of_shares(action.factor)
-        return new if action.action == "split" else replace(new, volume=bar.volume)
+    def adjusted(candle: Candle) -> Candle:
+        rescaled = candle.of_shares(action.factor)
+        return rescaled if action.action == "split" else replace(rescaled, volume=candle.volume)
 
-    for candles in desk.voting.candles.get(action.key, {}).values():
-        candles.closed = [*map(adjusted, candles.closed)]
+    for candles in voting.candles.get(action.key, {}).values():
+        candles.closed = [adjusted(candle) for candle in candles.closed]
         if candles.forming:
             candles.forming = adjusted(candles.forming)
 
 
-def publish(desk: Desk, reading: Reading) -> None:
+# External series
+
+
+def store_reading(desk: Desk, reading: Reading) -> None:
     """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
-    chart = desk.derived(PromptCharts)
-    is_shown = reading.name in chart.series or reading.name in chart.optional
-    if is_shown and (reading.key == MARKET or reading.key in desk.instruments):
-        known = desk.voting.readings
-        place = f"{reading.key}/{reading.name}"
-        known[place] = _last_revisions([*known.get(place, ()), reading])
+    charts = desk.derived(PromptCharts)
+    is_shown = reading.name in charts.series or reading.name in charts.optional_series
+    concerns_book = reading.key == MARKET or reading.key in desk.instruments
+    if is_shown and concerns_book:
+        series_key = f"{reading.key}/{reading.name}"
+        earlier = desk.voting.readings.get(series_key, ())
+        desk.voting.readings[series_key] = _recent_revisions([*earlier, reading])
 
 
-def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
+def store_series_event(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
     """Store the value from a funding or series event, if the models' prompts show that series."""
     value = event.rate if isinstance(event, FundingSettled) else event.reading
-    about = event.occurred_at
-    publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
+    reading = Reading(
+        key=event.key, name=event.name, about=event.occurred_at, observed_at=event.observed_at, value=value
+    )
+    store_reading(desk, reading)
 
 
-def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
-    """Return an instrument's latest values of an external series, oldest first, from live events or from
-    the archive.
-    """
-    key = instrument.name
+def recent_readings(desk: Desk, instrument: InstrumentState, series_name: str) -> list[Reading]:
+    """Return an instrument's latest values of an external series, oldest first, from live events or the archive."""
+    # A series that is derived from quotes, such as the spread, has only the last quote's value.
     quote = instrument.market.quote
-    # A series that comes from quotes has only the last quote's value.
-    if name in QUOTED and quote:
+    if series_name in QUOTED and quote:
         _, _, _, occurred_at, observed_at, _, _ = quote
-        return [Reading(key=key, name=name, about=occurred_at, observed_at=observed_at, value=of_quote(name, quote))]
+        value = of_quote(series_name, quote)
+        return [Reading(key=instrument.name, name=series_name, about=occurred_at, observed_at=observed_at, value=value)]
 
-    # The others are published for this instrument, or for the whole market.
-    known = desk.voting.readings
-    archived = readings_in(desk.series, name, instrument.index, key, desk.now)
-    found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]
-    return found and _last_revisions(found)
+    # The others are published for the whole market, or for this instrument.
+    readings = [
+        *archived_readings(desk.series, series_name, instrument.index, instrument.name, desk.now),
+        *desk.voting.readings.get(f"{MARKET}/{series_name}", ()),
+        *desk.voting.readings.get(f"{instrument.name}/{series_name}", ()),
+    ]
+    return _recent_revisions(readings) if readings else []
 
 
-def readings_in(series: Mapping[str, Published], name: str, index: int, key: str, now: int) -> list[Reading]:
-    """Return the values of the external series `name` that a prompt needs, as known at `now` in ns, oldest first.
-
-    They are those for the whole market, and for the instrument with the id `key` and this `index`.
-    """
-    if (rows := series.get(name)) is None:
+def archived_readings(
+    archive: Mapping[str, Published], series_name: str, instrument_index: int, instrument_name: str, now: int
+) -> list[Reading]:
+    """Return the values of an archived series that a prompt about one instrument needs at `now`, oldest first."""
+    table = archive.get(series_name)
+    if table is None:
         return []
 
-    # Of the rows that were observed by now, only those near the latest period are needed.
-    instruments = rows.instrument[: rows.observed_at.searchsorted(now, "right")]
-    relevant = np.flatnonzero((instruments == index) | (instruments == EVERY_INSTRUMENT))
-    about = rows.occurred_at[relevant]
-    recent = relevant[about >= about.max(initial=0) - reach_ns(name)]
+    # Later rows would be look-ahead. Of the others, those about this instrument or the whole market apply.
+    observed_count = table.observed_at.searchsorted(now, "right")
+    row_instruments = table.instrument[:observed_count]
+    applicable_rows = np.flatnonzero((row_instruments == instrument_index) | (row_instruments == EVERY_INSTRUMENT))
 
-    return _last_revisions(
+    # A prompt shows the latest period, and for some figures the growth over a year.
+    period_times = table.occurred_at[applicable_rows]
+    needed_from = period_times.max(initial=0) - history_needed_ns(series_name)
+    recent_rows = applicable_rows[period_times >= needed_from]
+
+    return _recent_revisions(
         Reading(
-            key=key if instruments[i] == index else MARKET,
-            name=name,
-            about=rows.occurred_at.item(i),
-            observed_at=rows.observed_at.item(i),
-            value=rows.value.item(i),
+            key=instrument_name if row_instruments[row] == instrument_index else MARKET,
+            name=series_name,
+            about=table.occurred_at.item(row),
+            observed_at=table.observed_at.item(row),
+            value=table.value.item(row),
         )
-        for i in recent.tolist()
+        for row in recent_rows.tolist()
     )
 
 
-def _last_revisions(readings: Iterable[Reading]) -> list[Reading]:
-    """Return the last revision of each number that is within `reach_ns` of the latest, oldest first."""
-    revised = [*{each.about: each for each in sorted(readings, key=_newness)}.values()]
-    return [each for each in revised if revised[-1].about - each.about <= reach_ns(each.name)]
+def _recent_revisions(readings: Iterable[Reading]) -> list[Reading]:
+    """Return the last revision of a series' value for each period that a prompt still needs, oldest first."""
+    # `about` is the time of the period that a value describes. A later revision overwrites an earlier one here.
+    in_order = sorted(readings, key=attrgetter("about", "observed_at"))
+    by_period = {reading.about: reading for reading in in_order}
 
-
-def _newness(reading: Reading) -> tuple[int, int]:
-    return reading.about, reading.observed_at
+    latest_period = max(by_period, default=0)
+    return [
+        reading for period, reading in by_period.items() if latest_period - period <= history_needed_ns(reading.name)
+    ]

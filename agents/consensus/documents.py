@@ -23,86 +23,89 @@ from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
 from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked
 from quorum.schemas.fields import MAX_PARTS, as_name
 
-OVERSOLD = 30
-OVERBOUGHT = 70
-SHARP_ATRS = 2
-HEADLINES = 2
+OVERSOLD_RSI = 30
+OVERBOUGHT_RSI = 70
+SHARP_MOVE_ATRS = 2
+QUERY_HEADLINES = 2
 HEADLINE_CHARS = 120
 ALERT_EVERY_NS = 60 * NS_PER_MIN
 
 
-def adapt(desk: Desk, before: Book) -> None:
+def on_settings(desk: Desk, old_book: Book) -> None:
     """Drop the questions that wait for a document search, if new settings change the voting or the instruments."""
-    if (voting_setup(before), before.instruments) != (voting_setup(desk.book), desk.book.instruments):
-        desk.voting.documents.open = {}
+    if voting_setup(old_book) != voting_setup(desk.book) or old_book.instruments != desk.book.instruments:
+        desk.voting.documents.searches = {}
         desk.voting.documents.due = NEVER
 
 
-def search(desk: Desk, draft: QuestionAsked) -> None:
-    """Hold a question back from the models, and request a search of the document library for each of its instruments.
-
-    The search may take a third of the time until the question's deadline.
-    """
-    state = desk.voting.documents
+def request_passages(desk: Desk, draft: QuestionAsked) -> None:
+    """Hold a question back from the models, and request a search of the documents for each of its instruments."""
     now = desk.now
-    until = now + (draft.deadline_at - now) // 3
-    queries = {part.instrument: _market_in_words(desk, part) for part in draft.prompt if type(part) is PricePart}
-    draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
-    state.open[draft.question] = DocumentSearch(draft, until, dict.fromkeys(queries))
-    state.due = min(state.due, until)
+    timeout_at = now + (draft.deadline_at - now) // 3  # the voters keep two thirds of their time
+    prices = [section for section in draft.prompt if type(section) is PricePart]
+    queries = {price.instrument: _search_query(desk, price) for price in prices}
 
-    for key, query in queries.items():
-        desk.emit(PassagesRequested, key, desk.cause, question=draft.question, query=query, deadline_at=until)
+    # A snapshot can store only a valid event, so the draft gets a provisional id and times.
+    draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)
+    documents = desk.voting.documents
+    documents.searches[draft.question] = DocumentSearch(draft, timeout_at, passages=dict.fromkeys(queries))
+    documents.due = min(documents.due, timeout_at)
+
+    for name, query in queries.items():
+        desk.emit(PassagesRequested, name, desk.cause, question=draft.question, query=query, deadline_at=timeout_at)
 
 
-def _market_in_words(desk: Desk, price: PricePart) -> str:
-    """Describe an instrument's market in words, followed by its newest texts. Embeddings make little of numbers."""
-    regime = regime_of(desk.instruments[price.instrument].market)
-    # The move since the last question, in price units, to compare it with the ATR.
-    move = price.return_since_ask * price.close
-    traits = {
+def _search_query(desk: Desk, price: PricePart) -> str:
+    """Return the query for a document search: an instrument's market in words, and its newest headlines.
+
+    The search compares embeddings, which make little of numbers.
+    """
+    move_since_last_question = price.return_since_ask * price.close  # in price units, like the ATR
+    is_true_by_phrase = {
         "in an uptrend": price.ema_fast > price.ema_slow,
         "in a downtrend": price.ema_fast < price.ema_slow,
-        "overbought": price.rsi > OVERBOUGHT,
-        "oversold": price.rsi < OVERSOLD,
-        "after a sharp rally": move > SHARP_ATRS * price.atr,
-        "after a sharp drop": move < -SHARP_ATRS * price.atr,
+        "overbought": price.rsi > OVERBOUGHT_RSI,
+        "oversold": price.rsi < OVERSOLD_RSI,
+        "after a sharp rally": move_since_last_question > SHARP_MOVE_ATRS * price.atr,
+        "after a sharp drop": move_since_last_question < -SHARP_MOVE_ATRS * price.atr,
     }
+    phrases = [phrase for phrase, is_true in is_true_by_phrase.items() if is_true]
+    regime = regime_of(desk.instruments[price.instrument].market)
+    description = f"The market is {', '.join([regime, *phrases])}."
 
-    headlines = HEADLINES if desk.book.shows("texts") else 0
-    texts = [text[:HEADLINE_CHARS] for text in newest_texts(desk, price.instrument)[:headlines]]
-    return "\n".join([f"The market is {', '.join([regime, *filter(traits.get, traits)])}.", *texts])
+    headline_count = QUERY_HEADLINES if desk.book.shows("texts") else 0
+    headlines = [text[:HEADLINE_CHARS] for text in newest_texts(desk, price.instrument)[:headline_count]]
+    return "\n".join([description, *headlines])
 
 
-def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
-    """Store the passages that a document search found, and ask the models once all searches of the question are done.
-
-    A passage is dropped with an alert if it is newer than the question, is from an unlisted source, or looks like a
-    prompt injection.
-    """
-    waiting = desk.voting.documents.open.get(event.question)
+def record_passages(desk: Desk, retrieved: PassagesRetrieved) -> None:
+    """Vet and store the passages that a document search has found. Ask the question once all its searches are done."""
+    search = desk.voting.documents.searches.get(retrieved.question)
     settings = desk.book.documents
-    if not (waiting and settings):
+    if not (search and settings):
         return
-    is_awaited = event.key in waiting.found and waiting.found[event.key] is None
+    instrument_name = retrieved.key
+    is_awaited = instrument_name in search.passages and search.passages[instrument_name] is None
     if not is_awaited:
         return
 
-    sources = [each.casefold() for each in desk.book.text.sources]
+    allowed_sources = [source.casefold() for source in desk.book.text.sources]  # an empty list allows all
     accepted = []
-    for each in event.passages[: settings.passages]:
-        is_listed = not sources or each.source.casefold() in sources
-        was_known = each.observed_at <= waiting.draft.observed_at
-        if was_known and is_listed and (vetted := _vetted_passage(each)):
+    for passage in retrieved.passages[: settings.passages]:
+        is_allowed_source = not allowed_sources or passage.source.casefold() in allowed_sources
+        predates_question = passage.observed_at <= search.draft.observed_at  # a newer one would be look-ahead
+        vetted = _vetted_passage(passage) if is_allowed_source and predates_question else None
+        if vetted:
             accepted.append(vetted)
         else:
-            _alert(desk, f"{each.cites} is not known yet, of an unlisted source, or an injection")
-    waiting.found[event.key] = tuple(accepted)
+            _alert_missing_passages(desk, f"{passage.cites} is not known yet, of an unlisted source, or an injection")
+    search.passages[instrument_name] = tuple(accepted)
 
-    if event.failure:
-        _alert(desk, event.failure)
-    if None not in waiting.found.values():
-        _ask_with_passages(desk, event.question)
+    if retrieved.failure:
+        _alert_missing_passages(desk, retrieved.failure)
+    is_complete = None not in search.passages.values()
+    if is_complete:
+        _ask_with_passages(desk, retrieved.question)
 
 
 @lru_cache(1024)
@@ -120,35 +123,39 @@ def is_injection(text: str) -> bool:
     return score_injection(text).score >= MIN_FLAGGED_SCORE
 
 
-def release_overdue(desk: Desk) -> None:
-    """Send questions to the models without document passages if their document search has timed out."""
-    for question in [key for key, each in desk.voting.documents.open.items() if each.until <= desk.now]:
-        _alert(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
-        _ask_with_passages(desk, question)
+def ask_after_timeouts(desk: Desk) -> None:
+    """Send each question whose document search has timed out to the models, with the passages found so far."""
+    searches = desk.voting.documents.searches
+    timed_out = [question_id for question_id, search in searches.items() if search.timeout_at <= desk.now]
+    for question_id in timed_out:
+        _alert_missing_passages(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
+        _ask_with_passages(desk, question_id)
 
 
-def _ask_with_passages(desk: Desk, question: str) -> None:
-    """End a question's wait, and ask it with the passages that were found, each after its instrument's price."""
-    state = desk.voting.documents
-    waiting = state.open.pop(question)
-    state.reset_due()
+def _ask_with_passages(desk: Desk, question_id: str) -> None:
+    """End a question's wait for its document search, and ask it with the passages that were found."""
+    search = desk.voting.documents.searches.pop(question_id)
+    desk.voting.documents.reset_timer()
 
+    # Each instrument's passages follow its price.
     prompt = list[PromptPart]()
-    for part in waiting.draft.prompt:
-        prompt.append(part)
-        if type(part) is PricePart:
-            prompt += waiting.found[part.instrument] or ()
+    for section in search.draft.prompt:
+        prompt.append(section)
+        if type(section) is PricePart:
+            prompt += search.passages[section.instrument] or ()
+    draft = replace(search.draft, prompt=tuple(prompt), prompt_sha256=digest_of(prompt))
 
-    draft = replace(waiting.draft, prompt=tuple(prompt), prompt_sha256=digest_of(prompt))
-    # `contradiction` reports a prompt with too many bytes. It is then asked without its passages.
-    if len(prompt) > MAX_PARTS or draft.contradiction():
-        _alert(desk, "it would be too long; lower documents.passages or text.max_texts")
-        draft = waiting.draft
+    # `contradiction` is the event's own validation, which reports a prompt with too many bytes.
+    is_too_long = len(prompt) > MAX_PARTS or bool(draft.contradiction())
+    if is_too_long:
+        _alert_missing_passages(desk, "it would be too long; lower documents.passages or text.max_texts")
+        draft = search.draft
     ask(desk, draft)
 
 
-def _alert(desk: Desk, reason: str) -> None:
-    state = desk.voting.documents
-    if desk.now - state.alerted_at >= ALERT_EVERY_NS:
-        state.alerted_at = desk.now
+def _alert_missing_passages(desk: Desk, reason: str) -> None:
+    """Warn that a question lacks document passages, at most once an hour."""
+    documents = desk.voting.documents
+    if desk.now - documents.alerted_at >= ALERT_EVERY_NS:
+        documents.alerted_at = desk.now
         desk.alert("warning", f"a question lacks passages: {reason}")

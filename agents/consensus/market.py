@@ -1,6 +1,6 @@
-"""Compares an instrument's returns with those of its market."""
+"""Compares an instrument's returns with those of its market: a benchmark such as SPY, or else its peers in the book."""
 
-from itertools import islice
+from collections.abc import Iterable, Iterator
 from math import fsum
 
 from quorum.agents.consensus.chart import RETURN_BARS, candles_of
@@ -11,57 +11,74 @@ from quorum.schemas.events.parts import ReturnsPart
 from quorum.schemas.events.verdicts import PricePart
 
 BENCHMARKS = ("SPY", "VOO", "IVV", "VTI", "BTC")
-FEWEST_PEERS = 4
-MOST_PEERS = 30
+MIN_PEERS = 4
+MAX_PEERS = 30
 
 
-def _benchmarks(desk: Desk) -> dict[str, str]:
-    """Return the first instrument that can stand for the market, by calendar."""
-    return {each.calendar: each.id for each in reversed(desk.book.instruments) if base_of(each.id) in BENCHMARKS}
+def _benchmark_by_calendar(desk: Desk) -> dict[str, str]:
+    """Return the book's first instrument that can stand for the market, for each trading calendar that has one."""
+    benchmarks: dict[str, str] = {}
+    for instrument in desk.book.instruments:
+        if base_of(instrument.id) in BENCHMARKS:
+            benchmarks.setdefault(instrument.calendar, instrument.id)
+    return benchmarks
 
 
-def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> ReturnsPart | None:
-    """Return an instrument's recent returns beside those of its benchmark, for a prompt.
+def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -> ReturnsPart | None:
+    """Build the prompt's section that shows an instrument's recent returns beside those of its market.
 
     Return None if the instrument is the benchmark, or if neither a benchmark nor enough peers have current prices.
     """
-    benchmark = desk.book.analysts.market or desk.derived(_benchmarks).get(instrument.spec.calendar, "")
+    benchmark = desk.book.analysts.market or desk.derived(_benchmark_by_calendar).get(instrument.spec.calendar, "")
     if benchmark == instrument.name:
         return None
-    own = _returns(desk, instrument)
-    if not own:
+    instrument_returns = _recent_returns(desk, instrument)
+    if not instrument_returns:
         return None
 
-    # Without a benchmark, the book's other instruments with the same calendar stand for the market.
-    members = (
-        each for each in desk.instrument_list if each.calendar is instrument.calendar and each.spec.is_member(desk.now)
-    )
-    peers = (each for each in members if each is not instrument and each.spec.traded)
-    others = [desk.instruments[benchmark]] if benchmark else peers
-
-    since_s = candles_of(desk, instrument, desk.bar_s).closed[-1].start
-    returns = (_returns(desk, each, since_s) for each in others)
-    rows = [*islice(filter(None, returns), MOST_PEERS)]
-    if len(rows) < (1 if benchmark else FEWEST_PEERS):
+    # Without a benchmark, the mean of the instrument's peers stands for the market.
+    constituents: Iterable[InstrumentState] = [desk.instruments[benchmark]] if benchmark else _peers(desk, instrument)
+    last_bar_start_s = candles_of(desk.voting, instrument, desk.bar_s).closed[-1].start
+    constituent_returns = []
+    for constituent in constituents:
+        if returns := _recent_returns(desk, constituent, stale_until_s=last_bar_start_s):
+            constituent_returns.append(returns)
+        if len(constituent_returns) == MAX_PEERS:
+            break
+    if len(constituent_returns) < (1 if benchmark else MIN_PEERS):
         return None
 
-    # Only the spans that all of them have are compared.
-    means = tuple([fsum(column) / len(rows) for column in zip(*rows, strict=False)][: len(own)])
+    # A short history has no return over the longer spans. Only the spans that all of them have are compared.
+    span_count = min(len(returns) for returns in (instrument_returns, *constituent_returns))
+    market_returns = [
+        fsum(returns[span] for returns in constituent_returns) / len(constituent_returns) for span in range(span_count)
+    ]
     return ReturnsPart(
         cites=price.cites,
         observed_at=price.observed_at,
         market=benchmark,
-        peers=0 if benchmark else len(rows),
-        bars=RETURN_BARS[: len(means)],
-        own=tuple(own[: len(means)]),
-        of_market=means,
+        peers=0 if benchmark else len(constituent_returns),
+        bars=RETURN_BARS[:span_count],
+        own=tuple(instrument_returns[:span_count]),
+        of_market=tuple(market_returns),
     )
 
 
-def _returns(desk: Desk, instrument: InstrumentState, since_s: int = 0) -> list[float]:
-    """Return the returns over those of `RETURN_BARS` that are known; none if no bar has ended after `since_s`."""
-    bars = candles_of(desk, instrument, desk.bar_s).closed
-    starts = [bars[-1 - n].close for n in RETURN_BARS if n < len(bars)]
-    if not starts or min(starts) <= 0.0 or bars[-1].end <= since_s:
+def _peers(desk: Desk, instrument: InstrumentState) -> Iterator[InstrumentState]:
+    """Yield the other instruments that the book now trades on the same calendar."""
+    for other in desk.instrument_list:
+        shares_calendar = other is not instrument and other.calendar is instrument.calendar
+        if shares_calendar and other.spec.traded and other.spec.is_member(desk.now):
+            yield other
+
+
+def _recent_returns(desk: Desk, instrument: InstrumentState, stale_until_s: int = 0) -> list[float]:
+    """Return an instrument's returns over each span of `RETURN_BARS` that its stored bars cover, shortest first.
+
+    The list is empty if its last bar had ended by `stale_until_s`, or if a starting price is not positive.
+    """
+    bars = candles_of(desk.voting, instrument, desk.bar_s).closed
+    start_prices = [bars[-1 - span].close for span in RETURN_BARS if span < len(bars)]
+    if not start_prices or min(start_prices) <= 0.0 or bars[-1].end <= stale_until_s:
         return []
-    return [bars[-1].close / start - 1.0 for start in starts]
+    return [bars[-1].close / start_price - 1.0 for start_price in start_prices]

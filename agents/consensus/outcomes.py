@@ -1,13 +1,12 @@
 """Records each answer as a call, and publishes its outcome once `scoring` has ended it.
 
-Each question is also recorded as a call of the market itself. Its outcome, `MoveMeasured`, is what buying would have
-made, and so what a HOLD has passed up. A live book with daily bars keeps its calls for a month, because late data may
-change their outcomes.
+Each question also gets a *baseline call*, a BUY that belongs to no voter. Its outcome, `MoveMeasured`, is what buying
+would have made, and so what a HOLD has passed up. A live book with daily bars keeps its calls for a month, because late
+data may change their outcomes.
 """
 
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -18,7 +17,7 @@ from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.agents.state.accuracy import Accuracy
-from quorum.agents.state.consensus import MARKET, Prediction, Predictions
+from quorum.agents.state.consensus import NO_MODEL, Call, InstrumentCalls, OutcomesState
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle, grace_ns
@@ -32,7 +31,7 @@ from quorum.schemas.events.verdicts import ANALYSIS, PORTFOLIO, VerdictGiven
 from quorum.schemas.zones import DAY_S
 
 REVISABLE_NS = 31 * NS_PER_DAY
-"""How long after its end a call is scored again if late data changes its prices."""
+"""For this long after its end, a call is scored again if late data changes its prices."""
 SAME_RETURN_PCT = 1e-6
 """A return that changes by less is not published again. Adjusted prices differ in their last digits."""
 
@@ -40,97 +39,124 @@ SAME_RETURN_PCT = 1e-6
 # Calls
 
 
-def record_call(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed) -> None:
-    """Record an answer or the result of a vote for scoring, even if it came too late to trade.
+def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
+    """Record a model's answer as a call to be scored, even if it came too late to trade.
 
-    A HOLD or a failed vote is recorded only because it takes back a call that has not started.
+    A HOLD is recorded only because it takes back the model's earlier call if that has not started.
     """
-    if event.question.startswith(ANALYSIS):
+    if verdict.question.startswith(ANALYSIS):  # an analysis that a person has requested is not scored
         return
-    # Weights are not scored. Only each instrument's price move after the question is measured.
-    if event.instrument == PORTFOLIO and isinstance(event, VerdictGiven):
-        for each in (each for each in desk.instrument_list if each.spec.traded):
-            _record_market_call(desk, each, event)
 
-    instrument = desk.instruments.get(event.instrument)
+    # Portfolio weights are not scored. Only each instrument's price move after the question is measured.
+    if verdict.instrument == PORTFOLIO:
+        for member in desk.instrument_list:
+            if member.spec.traded:
+                _open_baseline_call(desk, member, verdict)
+
+    instrument = desk.instruments.get(verdict.instrument)
     if instrument is None:
         return
-    if isinstance(event, VerdictGiven):
-        # An answer that a later vote has used again is no new call.
-        if event.repeats and any(each.id == event.repeats for each in _predictions_of(desk, instrument.name).open):
-            return
-        _record_market_call(desk, instrument, event)
 
-    # The voter's own call has the same start and horizon as the one that measures the price move.
-    call = _market_call(desk, instrument, event.id, event.question)
-    call.model = event.model if isinstance(event, VerdictGiven) else VOTE_NAME
-    call.action = "HOLD"
-    if not isinstance(event, ConsensusFailed):
-        call.action = event.action
-        call.confidence = event.confidence
-    _open_call(desk, call)
+    # An earlier answer that a later vote has used again is no new call.
+    open_calls = _calls_about(desk.voting.outcomes, instrument.name).open
+    if verdict.repeats and any(call.id == verdict.repeats for call in open_calls):
+        return
+
+    # The voter's call has the same start and horizon as the baseline, which measures the plain price move.
+    _open_baseline_call(desk, instrument, verdict)
+    baseline = _baseline_call(desk, instrument, verdict.id, verdict.question)
+    voters_call = replace(baseline, model=verdict.model, action=verdict.action, confidence=verdict.confidence)
+    _open_call(desk.voting.outcomes, voters_call)
 
 
-def _predictions_of(desk: Desk, instrument: str) -> Predictions:
-    return desk.voting.outcomes.of.setdefault(instrument, Predictions())
+def record_vote_result(desk: Desk, result: ConsensusReached | ConsensusFailed) -> None:
+    """Record the result of a vote as a call, which is scored like a model's under the name `VOTE_NAME`.
+
+    A failed vote counts as a HOLD, which takes back the vote's earlier call if that has not started.
+    """
+    instrument = desk.instruments.get(result.instrument)
+    if instrument is None or result.question.startswith(ANALYSIS):
+        return
+
+    call = _baseline_call(desk, instrument, result.id, result.question)
+    call.model = VOTE_NAME
+    if isinstance(result, ConsensusFailed):
+        call.action = "HOLD"
+    else:
+        call.action = result.action
+        call.confidence = result.confidence
+    _open_call(desk.voting.outcomes, call)
 
 
-def _record_market_call(desk: Desk, instrument: InstrumentState, answer: VerdictGiven) -> None:
-    """Start measuring the price move after a question, unless an earlier answer to it already has."""
-    if not any(each.question == answer.question for each in reversed(_predictions_of(desk, instrument.name).open)):
-        _open_call(desk, _market_call(desk, instrument, answer.id, answer.question))
+def _calls_about(outcomes: OutcomesState, instrument_name: str) -> InstrumentCalls:
+    """Return the store of an instrument's calls. An empty one is created on first use."""
+    return outcomes.calls.setdefault(instrument_name, InstrumentCalls())
 
 
-def _market_call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
-    """Return a BUY of no model, made now, which measures the price move over the horizon that questions name."""
+def _open_baseline_call(desk: Desk, instrument: InstrumentState, verdict: VerdictGiven) -> None:
+    """Start measuring the price move after a verdict's question, unless an earlier answer to it already has."""
+    outcomes = desk.voting.outcomes
+    newest_first = reversed(_calls_about(outcomes, instrument.name).open)
+    if not any(call.question == verdict.question for call in newest_first):
+        _open_call(outcomes, _baseline_call(desk, instrument, verdict.id, verdict.question))
+
+
+def _baseline_call(desk: Desk, instrument: InstrumentState, call_id: str, question_id: str) -> Call:
+    """Build a BUY of no model, made now, which measures the price move over the horizon that questions name."""
     market = instrument.market
 
-    # An order that follows a bar at once still gets the next bar's open, also at the simulated exchange.
-    follows_bar = False
-    if market.row and market.row[0] == BAR:
-        last = scoring.span_of_row(market.row, market.price)
-        follows_bar = desk.now - last.ended_at < grace_ns((last.ended_at - last.began_at) // NS_PER_S)
+    # An order that follows a bar at once still gets the next bar's open, so a call that is made then starts there too.
+    tradable_from = desk.now
+    if market.row:
+        last_event_kind, *_ = market.row
+        if last_event_kind == BAR:
+            last_bar = scoring.span_of_row(market.row, market.price)
+            bar_length_s = (last_bar.ended_at - last_bar.began_at) // NS_PER_S
+            if desk.now - last_bar.ended_at < grace_ns(bar_length_s):
+                tradable_from = market.priced_at
 
-    return Prediction(
-        id=id,
-        question=question,
+    return Call(
+        id=call_id,
+        question=question_id,
         instrument=instrument.name,
-        model=MARKET,
+        model=NO_MODEL,
         action="BUY",
         confidence=0.0,
         made_at=desk.now,
-        tradable_from=market.priced_at if follows_bar else desk.now,
+        tradable_from=tradable_from,
         horizon_ns=horizon_min(desk.book) * NS_PER_MIN,
         regime=regime_of(market),
     )
 
 
-def _open_call(desk: Desk, call: Prediction) -> None:
-    state = desk.voting.outcomes
-    predictions = _predictions_of(desk, call.instrument)
-    call.number = state.noted
-    state.noted += 1
-    predictions.open.append(call)
-    predictions.next_end = 0  # the next price may start it
+def _open_call(outcomes: OutcomesState, call: Call) -> None:
+    """Give a new call its serial number, and add it to its instrument's open calls."""
+    call.number = outcomes.call_count
+    outcomes.call_count += 1
+    calls = _calls_about(outcomes, call.instrument)
+    calls.open.append(call)
+    calls.unchanged_until = 0  # the next price may start it
 
 
-def follow_prices(desk: Desk, instrument: InstrumentState, row: Row, closed: Sequence[Candle]) -> None:
-    """Show a market event to the open calls, and ask for a clock event if one is over.
+def apply_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed_bars: Sequence[Candle]) -> None:
+    """Advance an instrument's open calls by a market event, and request a clock event if one of them is over.
 
     A book with daily bars scores on those alone, so that a look at the price in mid-session changes no score.
     """
-    predictions = desk.voting.outcomes.of[instrument.name]
+    calls = desk.voting.outcomes.calls[instrument.name]
     if desk.bar_s >= DAY_S:
-        spans = [scoring.span_of_candle(instrument, bar) for bar in closed]
+        spans = [scoring.span_of_candle(instrument, bar) for bar in closed_bars]
     else:
         spans = [scoring.span_of_row(row, instrument.market.price)]
 
     for span in spans:
-        if scoring.follow(predictions, span, instrument.clock):
-            _measure_soon(desk)
+        has_finished_call = scoring.advance_calls(calls, span, instrument.clock)
+        if has_finished_call:
+            _request_publication(desk)
 
 
-def _measure_soon(desk: Desk) -> None:
+def _request_publication(desk: Desk) -> None:
+    """Have the outcomes of the finished calls published at the end of this moment."""
     desk.voting.outcomes.due = desk.now
     agenda.decide_by(desk, desk.now)
 
@@ -138,169 +164,230 @@ def _measure_soon(desk: Desk) -> None:
 # Outcomes
 
 
-def measure_due(desk: Desk) -> list[Prediction]:
-    """Publish the outcomes of the calls that are over, and the weekly summaries that are due. Return those calls."""
-    state = desk.voting.outcomes
-    if desk.now < state.due:
+def publish_finished(desk: Desk) -> list[Call]:
+    """Publish the outcomes of the calls that are over, and the weekly scorecards that are due. Return those calls."""
+    outcomes = desk.voting.outcomes
+    if desk.now < outcomes.due:
         return []
-    state.due = NEVER
+    outcomes.due = NEVER
 
-    over = list[Prediction]()
-    for name, predictions in list(state.of.items()):
-        ended = [call for call in predictions.open if call.is_over]
-        over += ended
-        predictions.open = [call for call in predictions.open if not call.is_over]
-        # A live book with daily bars keeps them for a while, because late data may change their outcomes.
-        if desk.is_live and desk.bar_s >= DAY_S:
-            recent = (call for call in predictions.past if desk.now - call.until < REVISABLE_NS)
-            predictions.past = [*recent, *ended]
-        if not (predictions.open or predictions.past):
-            del state.of[name]
+    # A live book with daily bars keeps finished calls for a while, because late data may change their outcomes.
+    may_be_revised = desk.is_live and desk.bar_s >= DAY_S
+    all_finished = list[Call]()
+    for instrument_name, calls in list(outcomes.calls.items()):
+        finished = [call for call in calls.open if call.is_over]
+        all_finished += finished
+        calls.open = [call for call in calls.open if not call.is_over]
+        if may_be_revised:
+            still_revisable = [call for call in calls.revisable if desk.now - call.horizon_ends_at < REVISABLE_NS]
+            calls.revisable = still_revisable + finished
+        if not (calls.open or calls.revisable):
+            del outcomes.calls[instrument_name]
 
-    over.sort(key=attrgetter("number"))
-    for call in over:
-        if call.is_scored:
-            _publish(desk, call)
-    if over and state.scorecards.due <= desk.now:
-        for draft in state.scorecards.close(desk.now):
+    # Outcomes are published in the order in which their calls were made.
+    all_finished.sort(key=attrgetter("number"))
+    for call in all_finished:
+        if call.is_scored and call.model == NO_MODEL:
+            _publish_price_move(desk, call)
+        elif call.is_scored:
+            _publish_outcome(desk, call)
+
+    if all_finished and outcomes.scorecards.first_week_ends_at <= desk.now:
+        for draft in outcomes.scorecards.pop_finished(desk.now):
             desk.publish(draft)
-    return over
+    return all_finished
 
 
-def _publish(desk: Desk, call: Prediction) -> None:
-    """Emit a call's outcome, in place of an earlier one if it has one."""
-    key = call.instrument
-    fields: dict[str, Any] = {"started_at": call.started_at, "ended_at": call.ended_at, "return_pct": call.return_pct}
-    fields |= {"instrument": key, "question": call.question, "revises": call.outcome}
-    # Such a call belongs to no voter. It only measures the price move after its question.
-    if call.model == MARKET:
-        call.outcome = desk.emit(MoveMeasured, key, desk.cause, **fields, opens=call.opens).id
-        return
+def _publish_price_move(desk: Desk, baseline: Call) -> None:
+    """Emit how the price has moved after a question, as measured by a call that belongs to no voter."""
+    measured = desk.emit(
+        MoveMeasured,
+        baseline.instrument,
+        desk.cause,
+        instrument=baseline.instrument,
+        question=baseline.question,
+        revises=baseline.outcome_id,
+        started_at=baseline.started_at,
+        ended_at=baseline.ended_at,
+        return_pct=baseline.return_pct,
+        opens=baseline.day_opens,
+    )
+    baseline.outcome_id = measured.id
 
-    # The highest and lowest price since the start, as multiples of the starting price.
-    high_ratio = call.high / call.price
-    low_ratio = call.low / call.price
-    is_buy = call.action == "BUY"
+
+def _publish_outcome(desk: Desk, call: Call) -> None:
+    """Emit whether a BUY or a SELL was right, and add that to its model's record. It may revise an earlier outcome."""
+    # The best and the worst excursion are measured in the call's direction.
+    high_ratio = call.high / call.start_price
+    low_ratio = call.low / call.start_price
+    if call.action == "BUY":
+        is_correct = call.return_pct > 0.0
+        best_return = high_ratio - 1.0
+        worst_return = low_ratio - 1.0
+    else:
+        is_correct = call.return_pct < 0.0
+        best_return = 1.0 - low_ratio
+        worst_return = 1.0 - high_ratio
 
     # A holiday does not make a call's timeframe longer, but a bar that is longer than its horizon does.
     elapsed_ns = call.ended_at - call.running_since
-    length_ns = max(call.horizon_ns or elapsed_ns, min(elapsed_ns, desk.bar_s * NS_PER_S))
-    measured = desk.emit(
+    horizon_ns = call.horizon_ns or elapsed_ns  # a call of 0.4.0 has none
+    timeframe_ns = max(horizon_ns, min(elapsed_ns, desk.bar_s * NS_PER_S))
+
+    outcome = desk.emit(
         OutcomeMeasured,
-        key,
+        call.instrument,
         desk.cause,
-        **fields,
+        instrument=call.instrument,
+        question=call.question,
+        revises=call.outcome_id,
+        started_at=call.started_at,
+        ended_at=call.ended_at,
+        return_pct=call.return_pct,
         prediction=call.id,
         model=call.model,
         action=call.action,
         confidence=call.confidence,
         horizon_ms=max((call.ended_at - call.made_at) // NS_PER_MS, 1),
-        correct=call.return_pct > 0.0 if is_buy else call.return_pct < 0.0,
-        best_pct=100.0 * (high_ratio - 1.0 if is_buy else 1.0 - low_ratio),
-        worst_pct=100.0 * (low_ratio - 1.0 if is_buy else 1.0 - high_ratio),
-        timeframe=TIMEFRAMES[timeframe_index(length_ns // NS_PER_MS)],
+        correct=is_correct,
+        best_pct=100.0 * best_return,
+        worst_pct=100.0 * worst_return,
+        timeframe=TIMEFRAMES[timeframe_index(timeframe_ns // NS_PER_MS)],
         regime=call.regime,
     )
 
-    # A weekly summary stays as it was published. The accuracy that weighs votes follows a revision.
-    if not call.outcome:
-        desk.voting.outcomes.scorecards.add(measured)
+    # A revision leaves the weekly scorecard as it is, but corrects the accuracy by which votes are weighted.
+    is_revision = call.outcome_id != ""
+    if not is_revision:
+        desk.voting.outcomes.scorecards.add(outcome)
     if desk.book.consensus.learns and call.model in desk.book.asked:
-        accuracy = desk.voting.consensus.accuracy.setdefault(call.model, Accuracy())
-        accuracy.add(measured, was_correct=call.was_correct)
-    call.outcome = measured.id
-    call.was_correct = measured.correct
+        accuracy = desk.voting.tally.accuracy.setdefault(call.model, Accuracy())
+        accuracy.add(outcome, was_correct=call.was_correct)
+    call.outcome_id = outcome.id
+    call.was_correct = outcome.correct
 
 
 # Late data
 
 
-def recall(desk: Desk, instrument: InstrumentState, calls: Sequence[PastCall]) -> None:
-    """Record earlier answers as calls that have seen no price, in place of those with the same ids."""
-    predictions = _predictions_of(desk, instrument.name)
-    ids = {each.id for each in calls}
-    predictions.open = [call for call in predictions.open if call.id not in ids]
-    predictions.past = [call for call in predictions.past if call.id not in ids]
+def restore_past_calls(desk: Desk, instrument: InstrumentState, past_calls: Sequence[PastCall]) -> None:
+    """Open earlier calls again as if they had seen no price, to be rescored. They replace those with the same ids."""
+    outcomes = desk.voting.outcomes
+    calls = _calls_about(outcomes, instrument.name)
+    restored_ids = {past.id for past in past_calls}
+    calls.open = [call for call in calls.open if call.id not in restored_ids]
+    calls.revisable = [call for call in calls.revisable if call.id not in restored_ids]
 
-    questions = set[str]()
-    for each in calls:
-        market_call = _market_call(desk, instrument, each.id, each.question)
-        market_call = replace(market_call, made_at=each.made_at, tradable_from=each.made_at, horizon_ns=each.horizon_ns)
-        voters_call = replace(market_call, model=each.model, action=each.action, confidence=each.confidence)
-        # Each question also gets one call that only measures the price move.
-        if each.question not in questions and each.model != VOTE_NAME:
-            questions.add(each.question)
-            _open_call(desk, market_call)
-        _open_call(desk, replace(voters_call, outcome=each.outcome, was_correct=each.was_correct))
-
-
-def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:
-    """Score an instrument's calls again on corrected daily bars, which must reach up to the present."""
-    predictions = desk.voting.outcomes.of.get(instrument.name)
-    spans = [scoring.span_of_candle(instrument, bar) for bar in history]
-    if not (predictions and spans):
-        return
-
-    # A call keeps its score if the history begins after it, or if it was recorded without the time of its start.
-    calls = sorted([*predictions.past, *predictions.open], key=attrgetter("number"))
-    covered = [call for call in calls if call.tradable_from >= spans[0].began_at]
-    again = Predictions(open=[call.unstarted() for call in covered])
-    first_at = min((call.tradable_from for call in covered), default=NEVER)
-    for span in spans:
-        if span.ended_at > first_at:
-            scoring.follow(again, span, instrument.clock)
-    scoring.settle(again)
-    scoring.settle(predictions)
-
-    # What is over and has not changed needs no new outcome. All other calls go through `measure_due` again.
-    revised = {new.number: new for old, new in zip(covered, again.open, strict=True) if not _is_same(old, new)}
-    predictions.past = [call for call in predictions.past if call.number not in revised]
-    unchanged = [call for call in predictions.open if call.number not in revised]
-    _reopen(desk, predictions, [*unchanged, *revised.values()])
-
-
-def _is_same(old: Prediction, new: Prediction) -> bool:
-    """Return whether a call is over, and has the same outcome on corrected prices."""
-    if not (old.is_over and new.is_over) or (old.started_at, old.ended_at) != (new.started_at, new.ended_at):
-        return False
-    return old.is_superseded or abs(old.return_pct - new.return_pct) < SAME_RETURN_PCT
-
-
-def follow_late_action(desk: Desk, instrument: InstrumentState, action: CorporateActionTaken) -> None:
-    """Correct the calls that span a split or a dividend of which the book has learned only after later prices."""
-    predictions = desk.voting.outcomes.of.get(instrument.name)
-    if predictions is None:
-        return
-    scoring.settle(predictions)
-
-    def spans_it(call: Prediction) -> bool:
-        has_started = not (call.awaits or call.is_superseded)
-        return has_started and call.running_since < action.occurred_at < (call.ended_at or NEVER)
-
-    # The starting price is adjusted to the new prices, and so are the returns at the opens since the action.
-    for call in filter(spans_it, [*predictions.past, *predictions.open]):
-        if action.action == "split":
-            factor = float(1 / action.ratio)
-        else:
-            factor = 1.0 - action.per_share / call.price if action.per_share < call.price else 1.0
-        call.price *= factor
-        call.opens = tuple(
-            replace(day, return_pct=(100.0 + day.return_pct) / factor - 100.0) if day.at >= action.occurred_at else day
-            for day in call.opens
+    questions_with_baseline = set[str]()
+    for past in past_calls:
+        baseline = _baseline_call(desk, instrument, past.id, past.question)
+        baseline = replace(baseline, made_at=past.made_at, tradable_from=past.made_at, horizon_ns=past.horizon_ns)
+        voters_call = replace(
+            baseline,
+            model=past.model,
+            action=past.action,
+            confidence=past.confidence,
+            outcome_id=past.outcome,
+            was_correct=past.was_correct,
         )
 
-        # The extremes mix old and new prices, so only those that are certain stay.
-        last = call.end_price or instrument.market.price
-        call.high = max(call.price, last)
-        call.low = min(call.price, last)
-
-    # The corrected calls that were over are published again.
-    revised = list(filter(spans_it, predictions.past))
-    predictions.past = [call for call in predictions.past if not spans_it(call)]
-    _reopen(desk, predictions, [*revised, *predictions.open])
+        # The first model's answer to a question also opens the baseline, which measures the plain price move.
+        if past.question not in questions_with_baseline and past.model != VOTE_NAME:
+            questions_with_baseline.add(past.question)
+            _open_call(outcomes, baseline)
+        _open_call(outcomes, voters_call)
 
 
-def _reopen(desk: Desk, predictions: Predictions, calls: Sequence[Prediction]) -> None:
-    predictions.open = sorted(calls, key=attrgetter("number"))
-    predictions.next_end = 0
-    _measure_soon(desk)
+def rescore(desk: Desk, instrument: InstrumentState, corrected_bars: Sequence[Candle]) -> None:
+    """Score an instrument's calls again on corrected daily bars, which must reach up to the present."""
+    calls = desk.voting.outcomes.calls.get(instrument.name)
+    spans = [scoring.span_of_candle(instrument, bar) for bar in corrected_bars]
+    if not (calls and spans):
+        return
+
+    # A call keeps its score if the bars begin after it, or if it was recorded without the time of its start.
+    oldest_first = sorted([*calls.revisable, *calls.open], key=attrgetter("number"))
+    originals = [call for call in oldest_first if call.tradable_from >= spans[0].began_at]
+
+    # Fresh copies of the other calls are run through the corrected bars.
+    replayed = InstrumentCalls(open=[call.unstarted() for call in originals])
+    first_tradable_at = min((call.tradable_from for call in originals), default=NEVER)
+    for span in spans:
+        if span.ended_at > first_tradable_at:
+            scoring.advance_calls(replayed, span, instrument.clock)
+    scoring.flush_pending_range(replayed)
+    scoring.flush_pending_range(calls)
+
+    # Each copy replaces its original, and will be published again, unless both have finished with the same outcome.
+    revised_by_number = {}
+    for original, copy in zip(originals, replayed.open, strict=True):
+        if not _has_same_outcome(original, copy):
+            revised_by_number[copy.number] = copy
+    calls.revisable = [call for call in calls.revisable if call.number not in revised_by_number]
+    unrevised = [call for call in calls.open if call.number not in revised_by_number]
+    _replace_open_calls(desk, calls, [*unrevised, *revised_by_number.values()])
+
+
+def _has_same_outcome(original: Call, rescored: Call) -> bool:
+    """Return whether a call is over, and has the same outcome on corrected prices."""
+    if not (original.is_over and rescored.is_over):
+        return False
+    if original.started_at != rescored.started_at or original.ended_at != rescored.ended_at:
+        return False
+    # A superseded call is never scored, so it has no return to compare.
+    return original.is_superseded or abs(original.return_pct - rescored.return_pct) < SAME_RETURN_PCT
+
+
+def correct_for_late_action(desk: Desk, instrument: InstrumentState, action: CorporateActionTaken) -> None:
+    """Correct the calls that span a split or a dividend of which the book has learned only after later prices."""
+    calls = desk.voting.outcomes.calls.get(instrument.name)
+    if calls is None:
+        return
+
+    scoring.flush_pending_range(calls)
+    for call in [*calls.revisable, *calls.open]:
+        if _was_running_at(call, action.occurred_at):
+            _adjust_call(call, action, instrument.market.price)
+
+    # The corrected calls that were over are opened again, so that their new outcomes are published.
+    corrected = [call for call in calls.revisable if _was_running_at(call, action.occurred_at)]
+    calls.revisable = [call for call in calls.revisable if not _was_running_at(call, action.occurred_at)]
+    _replace_open_calls(desk, calls, [*corrected, *calls.open])
+
+
+def _was_running_at(call: Call, time: int) -> bool:
+    """Return whether a call had started before a time, and had not yet ended."""
+    has_started = not (call.awaited_start_price or call.is_superseded)
+    return has_started and call.running_since < time < (call.ended_at or NEVER)
+
+
+def _adjust_call(call: Call, action: CorporateActionTaken, market_price: float) -> None:
+    """Adjust a call to a split or a dividend after its start, when it has already seen prices from after that."""
+    if action.action == "split":
+        price_factor = float(1 / action.ratio)
+    elif action.per_share < call.start_price:
+        price_factor = 1.0 - action.per_share / call.start_price
+    else:
+        price_factor = 1.0  # such a dividend would leave no positive price to measure a return from
+    call.start_price *= price_factor
+
+    # The returns at the opens since the action were measured from the unadjusted starting price.
+    day_opens = []
+    for day in call.day_opens:
+        if day.at >= action.occurred_at:
+            day_opens.append(replace(day, return_pct=(100.0 + day.return_pct) / price_factor - 100.0))
+        else:
+            day_opens.append(day)
+    call.day_opens = tuple(day_opens)
+
+    # The high and the low mix old and new prices. Only the first and the last price are certain.
+    last_price = call.end_price or market_price
+    call.high = max(call.start_price, last_price)
+    call.low = min(call.start_price, last_price)
+
+
+def _replace_open_calls(desk: Desk, calls: InstrumentCalls, new_open_calls: Sequence[Call]) -> None:
+    """Replace an instrument's open calls, and have the outcomes of those that are over published."""
+    calls.open = sorted(new_open_calls, key=attrgetter("number"))
+    calls.unchanged_until = 0  # the next price must look at each call
+    _request_publication(desk)

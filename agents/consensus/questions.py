@@ -1,9 +1,9 @@
-"""Decides when to ask the models, and what: on a `schedule`, and at once on vetted news.
+"""Decides which instruments the models are asked about, and when: on a schedule, and at once on vetted news.
 
-`analysts.when` may limit that to the instruments that the rule wants to enter, or to requests.
+`analysts.when` may limit that to the instruments that the strategy wants to enter, or to requests.
 
 A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
-typed parts that cite the events they reflect. By default they contain nothing about the portfolio, so a what-if run
+typed sections that cite the events they reflect. By default they contain nothing about the portfolio, so a what-if run
 with other limits finds the same recorded answers. `Book.questions_depend_on_trades` has the exceptions.
 """
 
@@ -14,18 +14,18 @@ from msgspec.structs import replace
 
 from quorum.agents import agenda
 from quorum.agents.consensus.asking import ask
-from quorum.agents.consensus.documents import search
-from quorum.agents.consensus.parts import parts_of
+from quorum.agents.consensus.documents import request_passages
 from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.agents.consensus.requested import as_requested
-from quorum.agents.consensus.schedule import next_question
+from quorum.agents.consensus.schedule import next_question_at
+from quorum.agents.consensus.sections import prompt_sections
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import instruments_concerned, mark_read
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import is_unfamiliar
-from quorum.agents.state.consensus import QuestionSchedule
+from quorum.agents.state.consensus import NEVER_SHOWN, QuestionSchedule, ShownPrice
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.position import sign
 from quorum.market.bars import BAR_POLL_NS, grace_ns
@@ -48,360 +48,422 @@ from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
 Trigger = Literal["cadence", "news", "entry", "request"]
+"""What has caused a question. `cadence` is the schedule."""
 FEED_START_NS = 5 * NS_PER_MIN
-"""Time that feeds get after a downtime, before a question that it has delayed stops waiting for them."""
+"""After a downtime, a question that it has delayed waits this long for the feeds."""
 
 
-def adapt(desk: Desk, before: Book) -> None:
+def on_settings(desk: Desk, old_book: Book) -> None:
     """Restart the schedule of questions to the models if new settings change its times, or first turn voting on."""
-    state = desk.voting.questions
-    if _timing(before) != _timing(desk.book):
-        state.schedules = {}
+    questions = desk.voting.questions
+    if _schedule_settings(old_book) != _schedule_settings(desk.book):
+        questions.schedules = {}
 
-    markets = desk.derived(_markets)
-    state.schedules = {name: each for name, each in state.schedules.items() if name in markets}
-    if len(state.schedules) < len(markets):
-        state.due = NEVER  # `ask_on_schedule` then adds the missing schedules
+    # Each trading calendar that the book still uses has one schedule.
+    calendars = desk.derived(_instruments_by_calendar)
+    questions.schedules = {name: schedule for name, schedule in questions.schedules.items() if name in calendars}
+    if len(questions.schedules) < len(calendars):
+        questions.due = NEVER  # `ask_on_schedule` then adds the missing schedules
 
 
-def _timing(book: Book) -> tuple[object, ...]:
-    """Return the settings that decide when the scheduled questions are asked."""
+def _schedule_settings(book: Book) -> tuple[object, ...]:
+    """Return the settings that decide when the scheduled questions are asked, for comparison."""
+    has_voters = bool(book.asked)
+    asks_only_on_request = book.analysts.when == "request"
     # These matter only with a calendar, where they say how long before an open the voters are asked.
-    before_opens = book.calendars and (book.calendars, book.analysts.deadline_s, book.execution.at)
-    return bool(book.asked), book.analysts.when == "request", book.analysts.every_min, before_opens
+    pre_open_settings = (book.calendars, book.analysts.deadline_s, book.execution.at) if book.calendars else None
+    return has_voters, asks_only_on_request, book.analysts.every_min, pre_open_settings
 
 
-def _markets(desk: Desk) -> dict[str, list[str]]:
-    """Return the instruments by the name of their calendar."""
-    markets: dict[str, list[str]] = {}
-    for each in desk.book.instruments:
-        markets.setdefault(each.calendar, []).append(each.id)
-    return markets
+def _instruments_by_calendar(desk: Desk) -> dict[str, list[str]]:
+    """Return the names of the book's instruments, by the name of their trading calendar."""
+    names_by_calendar: dict[str, list[str]] = {}
+    for instrument in desk.book.instruments:
+        names_by_calendar.setdefault(instrument.calendar, []).append(instrument.id)
+    return names_by_calendar
 
 
-def _deadline_ns(desk: Desk) -> int:
-    """Return the time that the voters have to answer."""
-    return desk.book.analysts.deadline_s * NS_PER_S
+def _time_to_answer_ns(book: Book) -> int:
+    return book.analysts.deadline_s * NS_PER_S
 
 
 def _instruction(desk: Desk) -> InstructionPart:
+    """Return the instruction that opens the book's prompts, in the form that `desk.derived` caches."""
     return instruction_of(desk.book)
 
 
-# When
+# Scheduled questions
 
 
 def ask_on_schedule(desk: Desk) -> None:
-    """Send the scheduled questions that are due to the models, except about instruments whose prices have stopped.
-
-    A question waits for a live bar that is about to arrive, and for a feed that is down, unless it could then not be
-    answered before the next question. Nothing is asked while a backlog is processed: answers cost money, and could open
-    no position.
-    """
-    state = desk.voting.questions
-    now = desk.now
-    markets = desk.derived(_markets)
+    """Ask the models the scheduled questions that are due, except about instruments whose prices have stopped."""
+    questions = desk.voting.questions
+    names_by_calendar = desk.derived(_instruments_by_calendar)
     if desk.book.analysts.when == "request":
-        state.due = NEVER
+        questions.due = NEVER
         return
 
-    # A new book has no schedules yet, and new settings may have dropped some.
-    if state.due == NEVER:
-        for market, names in markets.items():
-            next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + 1)
-            state.schedules.setdefault(market, QuestionSchedule(next_at))
-        state.due = now
+    # A new book has no schedules yet, and new settings may have dropped some. Each trading calendar needs one.
+    if questions.due == NEVER:
+        for calendar_name, instrument_names in names_by_calendar.items():
+            calendar = desk.instruments[instrument_names[0]].calendar
+            first_at = next_question_at(desk.book, calendar, earliest=desk.now + 1)
+            questions.schedules.setdefault(calendar_name, QuestionSchedule(first_at))
+        questions.due = desk.now
 
-    state.due = max(state.due, desk.breakers.catching_up_until)
-    if now < state.due:
+    # Nothing is asked while the book catches up after an outage: answers cost money, and could open no position.
+    questions.due = max(questions.due, desk.breakers.catching_up_until)
+    if desk.now < questions.due:
         return
 
-    due: list[InstrumentState] = []
-    for market, names in markets.items():
-        due += _take_due(desk, state.schedules[market], names)
-    state.due = min(_next_look(desk, each) for each in state.schedules.values())
-    _ask(desk, [each for each in due if _has_fresh_price(desk, each)], "cadence")
+    ready: list[InstrumentState] = []
+    for calendar_name, instrument_names in names_by_calendar.items():
+        ready += _advance_schedule(desk, questions.schedules[calendar_name], instrument_names)
+    questions.due = min(_next_check_at(desk, schedule) for schedule in questions.schedules.values())
+    _ask_about(desk, [instrument for instrument in ready if _has_fresh_price(desk, instrument)], "cadence")
 
 
-def _next_look(desk: Desk, schedule: QuestionSchedule) -> int:
-    """Return when a market's schedule needs the next clock event, in ns."""
-    if not schedule.awaited:
+def _next_check_at(desk: Desk, schedule: QuestionSchedule) -> int:
+    """Return when a schedule of questions next needs a clock event: to ask, or to look for a late price again."""
+    if not schedule.awaiting_price:
         return schedule.next_at
-    if any(_lacks_price(desk, desk.instruments[name], schedule) for name in schedule.awaited):
-        return desk.now + BAR_POLL_NS
+    next_poll_at = desk.now + BAR_POLL_NS
+    if any(_expects_price_soon(desk, desk.instruments[name], schedule) for name in schedule.awaiting_price):
+        return next_poll_at
 
     # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
-    return max(schedule.next_at - _deadline_ns(desk), desk.now + BAR_POLL_NS)
+    last_chance_at = schedule.next_at - _time_to_answer_ns(desk.book)
+    return max(last_chance_at, next_poll_at)
 
 
 def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     """Request a clock event if a scheduled question waits for this instrument's feed, which has just sent a price."""
-    state = desk.voting.questions
-    schedule = state.schedules.get(instrument.spec.calendar)
-    if not (schedule and instrument.name in schedule.awaited):
+    questions = desk.voting.questions
+    schedule = questions.schedules.get(instrument.spec.calendar)
+    if not (schedule and instrument.name in schedule.awaiting_price):
         return
 
     # A question that polls for a late bar gets its clock event soon enough.
-    soonest = max(desk.now, desk.breakers.catching_up_until)
-    if state.due > soonest + BAR_POLL_NS:
-        state.due = soonest
-        agenda.decide_by(desk, soonest)
+    can_ask_at = max(desk.now, desk.breakers.catching_up_until)
+    if questions.due > can_ask_at + BAR_POLL_NS:
+        questions.due = can_ask_at
+        agenda.decide_by(desk, can_ask_at)
 
 
-def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[InstrumentState]:
-    """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
+def _advance_schedule(desk: Desk, schedule: QuestionSchedule, instrument_names: list[str]) -> list[InstrumentState]:
+    """Advance the schedule of one calendar's instruments, and return those to ask about now.
+
+    Those whose question is due, but waits for a price, stay in the schedule's `awaiting_price`.
+    """
     now = desk.now
-    deadline_ns = _deadline_ns(desk)
-    # A new question is due for all of the market's instruments. Those that must wait stay in `awaited`.
+    time_to_answer_ns = _time_to_answer_ns(desk.book)
     if now >= schedule.next_at:
-        schedule.awaited = names
+        calendar = desk.instruments[instrument_names[0]].calendar
+        schedule.awaiting_price = instrument_names
         schedule.last_at = schedule.next_at
-        schedule.next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + deadline_ns)
-    due = [desk.instruments[name] for name in schedule.awaited if name in desk.instruments]
+        schedule.next_at = next_question_at(desk.book, calendar, earliest=now + time_to_answer_ns)
+    unasked = [desk.instruments[name] for name in schedule.awaiting_price if name in desk.instruments]
 
     # A question waits for a price only while it can still be answered before the next one.
-    can_wait = now + BAR_POLL_NS + deadline_ns <= schedule.next_at
-    late = {
-        each.name: None for each in due if can_wait and _lacks_price(desk, each, schedule) and _is_voted_on(desk, each)
-    }
-    if late and desk.book.votes_on_weights:  # there is one question about all instruments
-        late = {each.name: None for each in due}
-
-    # A vote waits for a feed that is down. One dead instrument must not hold up the vote on a whole portfolio, though.
-    voted_on = [each for each in due if can_wait and _is_voted_on(desk, each)]
-    down = {each.name: None for each in voted_on if _is_feed_down(desk, each)}
-    if not desk.book.votes_on_weights or len(down) == len(voted_on):
-        late |= down
-
-    schedule.awaited = [*late]
-    return [each for each in due if each.name not in late]
+    can_wait = now + BAR_POLL_NS + time_to_answer_ns <= schedule.next_at
+    waiting_names = _worth_waiting_for(desk, schedule, unasked) if can_wait else {}
+    schedule.awaiting_price = list(waiting_names)
+    return [instrument for instrument in unasked if instrument.name not in waiting_names]
 
 
-def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSchedule) -> bool:
-    """Return whether a bar has just ended, or the question fell due in a downtime whose prices have yet to come."""
+def _worth_waiting_for(desk: Desk, schedule: QuestionSchedule, unasked: list[InstrumentState]) -> dict[str, None]:
+    """Return the names of the instruments whose scheduled question should wait for a late bar or a dead feed."""
+    votable = [instrument for instrument in unasked if _is_votable(instrument, desk.now)]
+    with_late_price = [instrument for instrument in votable if _expects_price_soon(desk, instrument, schedule)]
+    with_dead_feed = [instrument for instrument in votable if _is_feed_down(desk, instrument)]
+
+    # A portfolio has one question about all instruments. All of them wait for a price that is about to arrive, but
+    # one dead feed must not hold up the whole vote.
+    if desk.book.votes_on_weights:
+        if with_late_price:
+            with_late_price = unasked
+        if len(with_dead_feed) < len(votable):
+            with_dead_feed = []
+    return dict.fromkeys(instrument.name for instrument in with_late_price + with_dead_feed)
+
+
+def _expects_price_soon(desk: Desk, instrument: InstrumentState, schedule: QuestionSchedule) -> bool:
+    """Return whether a price that a scheduled question should show is about to arrive.
+
+    That is so if a bar has just ended, or if the question fell due in a downtime whose prices have yet to come.
+    """
     if is_bar_due(desk, instrument):
         return True
 
     caught_up_at = desk.breakers.catching_up_until
-    is_missed = schedule.last_at < caught_up_at and desk.now < caught_up_at + FEED_START_NS
-    # The price is missing if the market was open between the last one and the time of the question.
-    return is_missed and instrument.clock.age(instrument.market.priced_at, schedule.last_at) > 0
+    fell_due_in_downtime = schedule.last_at < caught_up_at
+    are_feeds_starting = desk.now < caught_up_at + FEED_START_NS
+    if not (fell_due_in_downtime and are_feeds_starting):
+        return False
+
+    # A price is missing only if the market was open between the last one and the time of the question.
+    unpriced_trading_ns = instrument.clock.age(instrument.market.priced_at, schedule.last_at)
+    return unpriced_trading_ns > 0
 
 
 def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether a live feed has missed a bar, and sends no other price either."""
-    market = instrument.market
-    if not desk.has_late_bars:  # a gap in an archive is no outage
+    """Return whether a live feed has missed a bar, and sends no other price either. Only trading time counts."""
+    if not desk.has_late_bars:  # only live bars arrive after their end, and a gap in an archive is no outage
         return False
-    has_missed_bar = instrument.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
+    market = instrument.market
+    since_last_bar_ns = instrument.clock.age(market.closed_until * NS_PER_S, desk.now)
+    has_missed_bar = since_last_bar_ns > desk.bar_s * NS_PER_S
     return has_missed_bar and instrument.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
 
 
 def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether an instrument has had a price since its last question, or in the last bar before its close."""
-    seen_at = instrument.market.seen_at
-    last_shown_at, _ = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
-    if seen_at > last_shown_at:
+    """Return whether an instrument's last price is recent enough to ask the models about it."""
+    price_observed_at = instrument.market.seen_at
+    last_shown = desk.voting.questions.last_shown.get(instrument.name, NEVER_SHOWN)
+    if price_observed_at > last_shown.observed_at:
         return True
 
-    # While the market is closed, its last price stays current, even if a question has already shown it.
+    # While the market is closed, a price from its last bar stays current, even if a question has already shown it.
     calendar = instrument.calendar
     is_closed = calendar is not None and not calendar.is_open(desk.now)
-    return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
+    if not is_closed or desk.bar_s > DAY_S:
+        return False
+    trading_since_price_ns = instrument.clock.age(price_observed_at, desk.now)
+    return trading_since_price_ns < desk.bar_s * NS_PER_S
+
+
+# Questions on signals, news and requests
 
 
 def ask_before_entries(desk: Desk) -> None:
-    """Ask at once about each instrument that the rule has just begun to want.
-
-    In a closed market the question before the open follows anyway, and knows more.
-    """
-    if desk.now < desk.breakers.catching_up_until:
+    """Ask the models at once about each instrument in which the strategy has just begun to want a position."""
+    is_catching_up = desk.now < desk.breakers.catching_up_until
+    if is_catching_up:  # after an outage, answers would cost money and open no position
         return
-    # Each signal is asked about once, under its symbol's first listing (`lead`).
-    asked_for = desk.voting.questions.signals_asked_for
 
-    due = []
-    for name in sorted({*desk.dirty, *desk.postponed}):
+    # Only an instrument that awaits a decision, now or from an earlier moment, can have a new signal.
+    undecided_names = sorted({*desk.dirty, *desk.postponed})
+    last_asked_signals = desk.voting.questions.signals_asked_for
+
+    to_ask: dict[InstrumentState, None] = {}
+    for name in undecided_names:
         instrument = desk.instruments[name]
-        signal = _wanted_entry(instrument)
-        is_open = instrument.calendar is None or instrument.calendar.is_open(desk.now)
-        if signal and is_open and asked_for.get(instrument.primary.name) != signal:
-            due.append(instrument.primary)
-    _ask(desk, [*dict.fromkeys(due)], "entry")
+        signal_id = _unfilled_signal_id(instrument)
+        # Each signal is asked about once, under its symbol's primary listing.
+        is_new_signal = signal_id != "" and signal_id != last_asked_signals.get(instrument.primary.name)
+        # In a closed market, the scheduled question before the open follows anyway, and knows more.
+        is_market_open = instrument.calendar is None or instrument.calendar.is_open(desk.now)
+        if is_new_signal and is_market_open:
+            to_ask[instrument.primary] = None
+    _ask_about(desk, list(to_ask), "entry")
 
 
-def _wanted_entry(instrument: InstrumentState) -> str:
-    """Return an id of the signal for which the rule wants a position that is not yet open; empty if there is none."""
-    stated = instrument.signal.stated
-    if stated is None or stated.is_locked_out or not stated.side:
+def _unfilled_signal_id(instrument: InstrumentState) -> str:
+    """Return the id of the strategy's signal if that calls for a position which is not yet open, and otherwise ""."""
+    signal = instrument.signal.stated
+    if signal is None or signal.is_locked_out or signal.side == 0:
         return ""
-    is_held = sign(instrument.routed_listing.position.quantity) == stated.side
-    is_possible = stated.side > 0 or instrument.is_shortable
-    return stated.cause if is_possible and not is_held else ""
+    has_position = sign(instrument.routed_listing.position.quantity) == signal.side
+    is_side_allowed = signal.side > 0 or instrument.is_shortable
+    return signal.cause if is_side_allowed and not has_position else ""
 
 
-def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
-    """Ask the models at once about the instruments that a news item or a tweet concerns."""
+def ask_on_news(desk: Desk, news: NewsVetted) -> None:
+    """Ask the models at once about the instruments that a news item or a post concerns."""
     settings = desk.book.analysts
     now = desk.now
-    if (
-        not (settings.models and settings.on_news)
-        or settings.when == "request"
-        or now < desk.breakers.catching_up_until
-    ):
+    asks_on_news = bool(settings.models) and settings.on_news and settings.when != "request"
+    is_catching_up = now < desk.breakers.catching_up_until
+    if not asks_on_news or is_catching_up:
         return
 
     # The cooldown lasts at least until the last question on news can no longer be answered.
-    cooldown_ns = max(settings.news_cooldown_s * NS_PER_S, _deadline_ns(desk))
+    cooldown_ns = max(settings.news_cooldown_s * NS_PER_S, _time_to_answer_ns(desk.book))
     max_price_age_ns = settings.every_min * NS_PER_MIN
-    asked_at = desk.voting.questions.news_asked_at
+    news_asked_at = desk.voting.questions.news_asked_at
 
-    due = []
-    for name in instruments_concerned(desk, vetted.key):
+    to_ask = []
+    for name in instruments_concerned(desk, news.key):
         instrument = desk.instruments[name]
-        has_cooled_down = now - asked_at.get(instrument.name, 0) >= cooldown_ns
-        if has_cooled_down and instrument.clock.age(instrument.market.seen_at, now) <= max_price_age_ns:
-            asked_at[instrument.name] = now
-            due.append(instrument)
-    _ask(desk, due, "news")
+        if now - news_asked_at.get(instrument.name, 0) < cooldown_ns:
+            continue
+        price_age_ns = instrument.clock.age(instrument.market.seen_at, now)
+        if price_age_ns <= max_price_age_ns:
+            news_asked_at[instrument.name] = now
+            to_ask.append(instrument)
+    _ask_about(desk, to_ask, "news")
 
 
-def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
-    """Ask the models for an analysis on request.
+def ask_on_request(desk: Desk, request: AnalysisRequested) -> None:
+    """Ask the models for an analysis that a person has requested.
 
     Their answers cause no trade, and do not affect the scheduled questions, unless the book asks only on request.
     """
-    instrument = desk.instruments.get(event.instrument)
+    instrument = desk.instruments.get(request.instrument)
     models = desk.book.analysts.models
-    if not (models and instrument and _is_voted_on(desk, instrument)):
-        desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
+    if not (models and instrument and _is_votable(instrument, desk.now)):
+        desk.refuse(f"no model is asked about {request.instrument}: it is not traded, or has no price")
         return
-    # Here a request is the book's ordinary question, and its vote counts.
+
+    # In such a book a request is the ordinary question, and its vote counts.
     if desk.book.analysts.when == "request":
-        _ask(desk, [instrument.primary], "request", event if event.account else None)
+        personal_request = request if request.account else None
+        _ask_about(desk, [instrument.primary], "request", personal_request)
         return
 
-    key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
-    parts = _parts_of_all(desk) if key == PORTFOLIO else parts_of(desk, instrument)
-    draft = _draft(desk, key, parts, "request")
+    if desk.book.votes_on_weights:
+        draft = _draft_question(desk, PORTFOLIO, _portfolio_sections(desk), "request")
+    else:
+        draft = _draft_question(desk, request.instrument, prompt_sections(desk, instrument), "request")
 
-    # All models are asked at once, without the screen. As shadows, they have no vote.
+    # All models are asked at once, without the screening model. As shadows, they have no vote.
     analysis = replace(
         draft,
         question=ANALYSIS + draft.question,
         models=models,
         shadows=models,
-        deadline_at=desk.now + _deadline_ns(desk),
+        deadline_at=desk.now + _time_to_answer_ns(desk.book),
     )
-    _search_or_ask(desk, analysis)
+    _submit(desk, analysis)
 
 
-# What
+# Building and submitting questions
 
 
-def _is_voted_on(desk: Desk, instrument: InstrumentState) -> bool:
+def _is_votable(instrument: InstrumentState, now: int) -> bool:
+    """Return whether the models may be asked about an instrument: the book can trade it now, and it has a price."""
     spec = instrument.spec
-    return spec.traded and instrument.market.price > 0.0 and spec.is_member(desk.now) and not is_delisted(instrument)
+    return spec.traded and instrument.market.price > 0.0 and spec.is_member(now) and not is_delisted(instrument)
 
 
-def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger, request: AnalysisRequested | None = None) -> None:
-    """Ask about each instrument that is due, or once about the portfolio. Votes on a portfolio never overlap."""
-    state = desk.voting.questions
+def _ask_about(
+    desk: Desk, instruments: list[InstrumentState], trigger: Trigger, request: AnalysisRequested | None = None
+) -> None:
+    """Ask the models one question about each of these instruments, or one about the whole portfolio."""
+    questions = desk.voting.questions
 
-    # An instrument that is listed at several venues is asked about once, under its first listing.
-    due = [each for each in due if _is_voted_on(desk, each) and each.primary is each]
+    # A symbol that is listed at several venues is asked about once, under its primary listing.
+    primaries = [instrument for instrument in instruments if instrument.primary is instrument]
+    to_ask = [instrument for instrument in primaries if _is_votable(instrument, desk.now)]
+
+    # Such a book asks only where the strategy wants to open a position.
     if desk.book.analysts.when == "entry":
-        due = [each for each in due if _wanted_entry(each)]
-        state.signals_asked_for |= {each.name: _wanted_entry(each) for each in due}
+        to_ask = [instrument for instrument in to_ask if _unfilled_signal_id(instrument)]
+        for instrument in to_ask:
+            questions.signals_asked_for[instrument.name] = _unfilled_signal_id(instrument)
 
     if not desk.book.votes_on_weights:
-        for instrument in due:
-            _ask_about_one(desk, instrument, trigger, request)
-    elif due and desk.now >= state.answerable_until:
-        # The question covers every instrument, so it restarts the cooldown on news for all of them.
-        state.answerable_until = desk.now + _deadline_ns(desk)
-        state.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
-        draft = _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger)
-        _note_asked(desk, draft)
-        _search_or_ask(desk, draft)
+        for instrument in to_ask:
+            _ask_about_instrument(desk, instrument, trigger, request)
+    elif to_ask:
+        _ask_about_portfolio(desk, trigger)
 
 
-def _note_asked(desk: Desk, draft: QuestionAsked) -> None:
-    """Note the prices and the texts from which the next question counts."""
-    for part in draft.prompt:
-        if type(part) is PricePart:
-            desk.voting.questions.asked[part.instrument] = part.observed_at, part.close
-            mark_read(desk, part.instrument)
-
-
-def _ask_about_one(
+def _ask_about_instrument(
     desk: Desk, instrument: InstrumentState, trigger: Trigger, request: AnalysisRequested | None
 ) -> None:
-    """Ask about one instrument, unless an entry would be refused anyway for lack of similar past trades."""
-    key = instrument.name
-    parts: Sequence[PromptPart] = parts_of(desk, instrument)
+    """Ask about one instrument, unless an entry would be rejected anyway for lack of similar past trades."""
+    sections: Sequence[PromptPart] = prompt_sections(desk, instrument)
     if request:
-        parts = [*as_requested(desk, instrument, parts, request)]
-    draft = _draft(desk, key, parts, trigger)
-    _note_asked(desk, draft)
+        sections = list(as_requested(desk, instrument, sections, request))
+    draft = _draft_question(desk, instrument.name, sections, trigger)
+    _mark_shown(desk, draft)
 
+    # The model calls are saved, and the log says so.
     if desk.book.spares_questions and is_unfamiliar(desk, instrument):
-        about = {"instrument": key, "question": draft.question, "spared": desk.book.asked}
-        desk.emit(QuestionScreened, key, desk.cause, model="", confidence=0.0, **about)
+        desk.emit(
+            QuestionScreened,
+            instrument.name,
+            desk.cause,
+            instrument=instrument.name,
+            question=draft.question,
+            model="",
+            confidence=0.0,
+            spared=desk.book.asked,
+        )
     else:
-        _search_or_ask(desk, draft)
+        _submit(desk, draft)
 
 
-def _parts_of_all(desk: Desk) -> list[PromptPart]:
-    """Return the parts of each instrument, without its least important texts if they exceed its share of a record."""
-    universe = [each for _, each in sorted(desk.instruments.items()) if _is_voted_on(desk, each)]
+def _ask_about_portfolio(desk: Desk, trigger: Trigger) -> None:
+    """Ask the models for the portfolio's weights, unless the last such question is still open."""
+    questions = desk.voting.questions
+    if desk.now < questions.portfolio_deadline_at:
+        return
+    questions.portfolio_deadline_at = desk.now + _time_to_answer_ns(desk.book)
 
-    # The instruments get equal shares of the bytes and the parts that the instruction leaves.
+    # The question covers every instrument, so it restarts the cooldown on news for all of them.
+    questions.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
+    draft = _draft_question(desk, PORTFOLIO, _portfolio_sections(desk), trigger)
+    _mark_shown(desk, draft)
+    _submit(desk, draft)
+
+
+def _mark_shown(desk: Desk, draft: QuestionAsked) -> None:
+    """Record the prices that a question shows and mark its texts as read, so that the next one can tell what is new."""
+    for section in draft.prompt:
+        if type(section) is PricePart:
+            desk.voting.questions.last_shown[section.instrument] = ShownPrice(section.observed_at, section.close)
+            mark_read(desk, section.instrument)
+
+
+def _portfolio_sections(desk: Desk) -> list[PromptPart]:
+    """Return the prompt's sections for all instruments, each cut to its share of the maximum size of a prompt."""
+    instruments = [desk.instruments[name] for name in sorted(desk.instruments)]
+    votable = [instrument for instrument in instruments if _is_votable(instrument, desk.now)]
+
+    # The instruments get equal shares of the bytes and the sections that the instruction leaves.
     instruction_bytes = len(encode_lines([desk.derived(_instruction)]))
-    max_bytes = (MAX_PROMPT_BYTES - instruction_bytes - 1) // len(universe)
-    max_parts = (MAX_PARTS - 1) // len(universe)
+    max_bytes = (MAX_PROMPT_BYTES - instruction_bytes - 1) // len(votable)
+    max_sections = (MAX_PARTS - 1) // len(votable)
 
-    parts = list[PromptPart]()
-    for instrument in universe:
-        price, *rest = parts_of(desk, instrument)
+    sections = list[PromptPart]()
+    for instrument in votable:
+        price, *details = prompt_sections(desk, instrument)
         price = replace(price, shortable=instrument.spec.shortable)
 
-        # The texts come last, so they are cut first. The price part says how many unread ones are missing.
-        while rest and (len(rest) >= max_parts or len(encode_lines([price, *rest])) > max_bytes):
-            cut = rest.pop()
-            if isinstance(cut, TextPart) and not cut.is_old:
-                price = replace(price, texts_left_out=price.texts_left_out + 1 + cut.retellings)
+        # The least important texts come last, so they are cut first. The price says how many unread ones are missing.
+        while details and (1 + len(details) > max_sections or len(encode_lines([price, *details])) > max_bytes):
+            dropped = details.pop()
+            if isinstance(dropped, TextPart) and not dropped.is_old:
+                price = replace(price, texts_left_out=price.texts_left_out + 1 + dropped.retellings)
+
+        # An instrument is left out if not even its price fits.
         if len(encode_lines([price])) <= max_bytes:
-            parts += [price, *rest][:max_parts]
-    return parts
+            sections += [price, *details][:max_sections]
+    return sections
 
 
-def _search_or_ask(desk: Desk, draft: QuestionAsked) -> None:
+def _submit(desk: Desk, draft: QuestionAsked) -> None:
+    """Send a question to the models, or first have passages retrieved for it if the book has documents."""
     if desk.book.retrieves:
-        search(desk, draft)
+        request_passages(desk, draft)
     else:
         ask(desk, draft)
 
 
-def _draft(desk: Desk, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> QuestionAsked:
-    """Build a question that names no models yet. It gets its event id and its times when it is sent."""
+def _draft_question(desk: Desk, subject: str, sections: Sequence[PromptPart], trigger: Trigger) -> QuestionAsked:
+    """Build a question about `subject`, an instrument or `PORTFOLIO`. It gets its models, event id and times later."""
     settings = desk.book.analysts
-    name = desk.book.name
-    prompt = (desk.derived(_instruction), *parts)
+    book_name = desk.book.name
+    prompt = (desk.derived(_instruction), *sections)
+
     # A scheduled question's id is derived from its time, and any other's from the record that has caused it.
-    occasion = clock_id(name, desk.now) if trigger == "cadence" else desk.cause
-    deadline_s = settings.screen_deadline_s if settings.screen else settings.deadline_s
+    cause_id = clock_id(book_name, desk.now) if trigger == "cadence" else desk.cause
+    # If the book has a screening model, that is asked first, and has its own deadline.
+    time_to_answer_s = settings.screen_deadline_s if settings.screen else settings.deadline_s
+
     return QuestionAsked(
         id="",
-        key=instrument,
+        key=subject,
         occurred_at=0,
         observed_at=0,
-        question=derived_id(occasion, f"{name}/analysts:{instrument}", 0),
-        instrument=instrument,
+        question=derived_id(cause_id, f"{book_name}/analysts:{subject}", 0),
+        instrument=subject,
         models=(),
         prompt=prompt,
         prompt_version=settings.prompt.id if settings.prompt else PROMPT_VERSION,
         prompt_sha256=digest_of(prompt),
-        deadline_at=desk.now + deadline_s * NS_PER_S,
+        deadline_at=desk.now + time_to_answer_s * NS_PER_S,
         trigger=trigger,
     )

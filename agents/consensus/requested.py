@@ -16,21 +16,27 @@ from quorum.schemas.events.verdicts import PromptPart, TextPart
 
 
 def as_requested(
-    desk: Desk, instrument: InstrumentState, parts: Sequence[PromptPart], request: AnalysisRequested
+    desk: Desk, instrument: InstrumentState, sections: Sequence[PromptPart], request: AnalysisRequested
 ) -> Iterator[PromptPart]:
-    """Yield a question's parts with the request's account, the state of the session, and exact times."""
+    """Yield a prompt's sections, adapted to a person who asks off schedule and about an account of their own."""
+    # The person may ask between two bars. The last bar's close is then shown beside the last tick's price.
     market = instrument.market
-    # If the last price is a tick's, the close of the last bar is shown beside it.
-    is_between_bars = market.row is not None and market.row[0] != BAR
+    is_between_bars = False
+    if market.row is not None:
+        last_event_kind, *_ = market.row
+        is_between_bars = last_event_kind != BAR
     last_close = market.close if is_between_bars and market.close > 0.0 else None
-    delays_s = {each.id: each.delay_s for each in desk.texts.quoted}
 
-    for part in parts:
-        if type(part) is AccountPart and request.account:
+    # A scheduled question leaves out short delays of texts. This one gives them exactly.
+    delay_s_by_text = {text.id: text.delay_s for text in desk.texts.quoted}
+
+    for section in sections:
+        if type(section) is AccountPart and request.account:
             yield request.account
-        elif type(part) is TermsPart:
-            yield replace(part, every_min=0, last_asked_at=request.last_asked_at, last_close=last_close)
-        elif type(part) is TextPart:
-            yield replace(part, delay_s=delays_s.get(part.cites, part.delay_s))
+        elif type(section) is TermsPart:
+            # No next question is scheduled, so there is no interval to state.
+            yield replace(section, every_min=0, last_asked_at=request.last_asked_at, last_close=last_close)
+        elif type(section) is TextPart:
+            yield replace(section, delay_s=delay_s_by_text.get(section.cites, section.delay_s))
         else:
-            yield part
+            yield section

@@ -8,47 +8,60 @@ from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 
-LEAD_NS = 15 * NS_PER_MIN
-"""How long before the open voters are asked, unless their deadline needs more."""
-FOR_ORDERS_NS = 5 * NS_PER_MIN
-"""Least time between the deadline and the open. Nasdaq takes orders for its open until two minutes before it."""
+BEFORE_OPEN_NS = 15 * NS_PER_MIN
+"""Voters are asked this long before the open, unless their deadline needs more."""
+ORDER_MARGIN_NS = 5 * NS_PER_MIN
+"""The deadline is at least this long before the open. Nasdaq takes orders for its open until two minutes before it."""
 FIRST_MONDAY_NS = 4 * NS_PER_DAY
 
 
-def next_question(book: Book, calendar: Calendar | None, earliest: int) -> int:
-    """Return the first time at or after `earliest` at which the models are scheduled to be asked, in ns."""
-    every = book.analysts.every_min * NS_PER_MIN
-    boundary = -(-earliest // every) * every  # rounded up to a multiple of the interval
-    if calendar is None:
-        return boundary
+def next_question_at(book: Book, calendar: Calendar | None, earliest: int) -> int:
+    """Return the first time at or after `earliest` at which the models are scheduled to be asked.
 
+    Questions fall on multiples of the interval while the market is open, and shortly before each open.
+    """
+    interval_ns = book.analysts.every_min * NS_PER_MIN
+    next_multiple = _round_up(earliest, interval_ns)
+    if calendar is None:  # the market never closes
+        return next_multiple
+
+    # Sessions are indices into the calendar. The search starts at the next open that has a session before it.
     next_session = max(1, int(calendar.opens.searchsorted(earliest)))
     for session in range(next_session, len(calendar.opens)):
-        # With an interval below a day, the session before this one may still have a question left.
-        if every < NS_PER_DAY:
-            in_session = max(boundary, -(-calendar.opens.item(session - 1) // every) * every)
-            if in_session < calendar.closes.item(session - 1):
-                return in_session
-        elif not _begins_interval(calendar, session, every):
-            continue
+        if interval_ns < NS_PER_DAY:
+            # The previous session may still be running, and have a question left.
+            previous_open = calendar.opens.item(session - 1)
+            previous_close = calendar.closes.item(session - 1)
+            intraday_at = max(next_multiple, _round_up(previous_open, interval_ns))
+            if intraday_at < previous_close:
+                return intraday_at
+        elif not _begins_interval(calendar, session, interval_ns):
+            continue  # an interval of days has only one question, before its first session
 
-        # Otherwise the next question is the one before this session's open.
-        ask_at = _before_open(book, calendar, session)
-        if ask_at >= earliest:
-            return ask_at
-    return boundary
-
-
-def _begins_interval(calendar: Calendar, session: int, every: int) -> bool:
-    """Return whether a session is the first of an interval of days. Weeks begin on Monday."""
-    before, own = (calendar.dates[session - 1 : session + 1] - FIRST_MONDAY_NS) // every
-    return bool(before != own)
+        pre_open_at = _pre_open_question_at(book, calendar, session)
+        if pre_open_at >= earliest:
+            return pre_open_at
+    return next_multiple  # the calendar has no more sessions
 
 
-def _before_open(book: Book, calendar: Calendar, session: int) -> int:
-    """Return when to ask for a session: never before the last one has closed."""
-    closed_at: int = calendar.closes.item(session - 1)
+def _round_up(time: int, interval_ns: int) -> int:
+    return -(-time // interval_ns) * interval_ns
+
+
+def _begins_interval(calendar: Calendar, session: int, interval_ns: int) -> bool:
+    """Return whether the session with this index is the first of an interval of days. Weeks begin on Monday."""
+    previous_interval = (calendar.dates[session - 1] - FIRST_MONDAY_NS) // interval_ns
+    this_interval = (calendar.dates[session] - FIRST_MONDAY_NS) // interval_ns
+    return bool(previous_interval != this_interval)
+
+
+def _pre_open_question_at(book: Book, calendar: Calendar, session: int) -> int:
+    """Return when to ask ahead of the session with this index. That is never before the previous one has closed."""
+    previous_close: int = calendar.closes.item(session - 1)
     opens_at: int = calendar.opens.item(session)
     if book.execution.at == "same_close":  # an order that fills at the last close must not know later news
-        return closed_at
-    return max(closed_at, opens_at - max(LEAD_NS, book.analysts.deadline_s * NS_PER_S + FOR_ORDERS_NS))
+        return previous_close
+
+    # The voters must have answered in time for the orders to get the open.
+    ahead_ns = max(BEFORE_OPEN_NS, book.analysts.deadline_s * NS_PER_S + ORDER_MARGIN_NS)
+    return max(previous_close, opens_at - ahead_ns)

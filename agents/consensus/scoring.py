@@ -10,7 +10,7 @@ from math import inf
 from typing import NamedTuple
 
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import MARKET, Prediction, Predictions
+from quorum.agents.state.consensus import NO_MODEL, Call, InstrumentCalls
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle
 from quorum.market.calendar import Clock
@@ -21,8 +21,8 @@ from quorum.schemas.fields import MAX_ITEMS
 from quorum.schemas.zones import DAY_S
 
 
-class Span(NamedTuple):
-    """The prices of a bar, or of a tick, which has no length. Times are in ns."""
+class PriceSpan(NamedTuple):
+    """The times and prices of a bar, or of a tick, which has no length."""
 
     began_at: int
     ended_at: int
@@ -32,107 +32,114 @@ class Span(NamedTuple):
     close: float
 
 
-def span_of_row(row: Row, price: float) -> Span:
-    """Return the span of a market event whose last price is `price`."""
+def span_of_row(row: Row, last_price: float) -> PriceSpan:
+    """Return the times and prices of a market event: a bar, or a tick with its one price."""
     kind, _, _, occurred_at, _, values, _ = row
     if kind != BAR:
-        return Span(occurred_at, occurred_at, price, price, price, price)
-    first, high, low, _, _, length_ns = values
-    return Span(occurred_at - int(length_ns), occurred_at, first, high, low, price)
+        return PriceSpan(occurred_at, occurred_at, last_price, last_price, last_price, last_price)
+    open_price, high, low, _, _, length_ns = values
+    return PriceSpan(occurred_at - int(length_ns), occurred_at, open_price, high, low, last_price)
 
 
-def span_of_candle(instrument: InstrumentState, bar: Candle) -> Span:
-    """Return the span of a bar of a day or more. A day lasts from its session's open to its close."""
+def span_of_candle(instrument: InstrumentState, bar: Candle) -> PriceSpan:
+    """Return the times and prices of a bar of a day or more. A day lasts from its session's open to its close."""
     began_at = bar.start * NS_PER_S
     ended_at = bar.end * NS_PER_S
     if instrument.calendar and bar.end - bar.start == DAY_S:
         began_at, ended_at = instrument.calendar.span_of_bar(began_at, ended_at, DAY_S * NS_PER_S)
-    return Span(began_at, ended_at, bar.open, bar.high, bar.low, bar.close)
+    return PriceSpan(began_at, ended_at, bar.open, bar.high, bar.low, bar.close)
 
 
-def follow(predictions: Predictions, span: Span, clock: Clock) -> bool:
-    """Show the next prices to an instrument's open calls. Return whether any of them is over now."""
-    # Most prices neither start nor end a call, and count in full for all. So only the shared high and low change.
-    if span.ended_at < predictions.next_end and span.began_at >= predictions.last_start:
-        follow_range(predictions, span.high, span.low)
+def advance_calls(calls: InstrumentCalls, span: PriceSpan, clock: Clock) -> bool:
+    """Start, update and end an instrument's open calls with the next bar or tick. Return whether any is over now."""
+    # Most prices neither start nor end a call, and count in full for all. For speed, they only widen a shared range.
+    if span.ended_at < calls.unchanged_until and span.began_at >= calls.last_started_at:
+        widen_pending_range(calls, span.high, span.low)
         return False
 
-    settle(predictions)
-    calls = [call for call in predictions.open if not call.is_over]
-    _start_calls([call for call in calls if call.awaits], span, clock)
-    for call in calls:
-        if not (call.awaits or call.is_superseded):
+    flush_pending_range(calls)
+    unfinished = [call for call in calls.open if not call.is_over]
+    _start_calls([call for call in unfinished if call.awaited_start_price], span, clock)
+    for call in unfinished:
+        if not (call.awaited_start_price or call.is_superseded):
             _advance_call(call, span)
+    still_unfinished = [call for call in unfinished if not call.is_over]
 
-    running = [call for call in calls if not call.is_over]
-    # Note until when the shortcut above holds: until a call ends or a new day opens, and not while one waits to start.
-    midnight = (span.began_at // NS_PER_DAY + 1) * NS_PER_DAY
-    predictions.next_end = min((0 if call.awaits else min(call.until, midnight) for call in running), default=NEVER)
-    predictions.last_start = max((call.started_at for call in running), default=0)
-    return len(running) < len(calls)
+    # The shortcut above holds until a call ends or a new day opens, and not at all while a call waits to start.
+    next_midnight = (span.began_at // NS_PER_DAY + 1) * NS_PER_DAY
+    change_times = [
+        0 if call.awaited_start_price else min(call.horizon_ends_at, next_midnight) for call in still_unfinished
+    ]
+    calls.unchanged_until = min(change_times, default=NEVER)
+    calls.last_started_at = max((call.started_at for call in still_unfinished), default=0)
+    return len(still_unfinished) < len(unfinished)
 
 
-def _start_calls(waiting: Sequence[Prediction], span: Span, clock: Clock) -> None:
-    """Start the calls that could be traded at a span's open. No return is measured from zero or below."""
-    if span.open <= 0.0:
+def _start_calls(unstarted: Sequence[Call], span: PriceSpan, clock: Clock) -> None:
+    """Start the calls that could have been traded at the opening price of a bar or a tick."""
+    if span.open <= 0.0:  # no return can be measured from such a price
         return
-    starting = [call for call in waiting if span.began_at >= (call.tradable_from or call.made_at)]
-    # Of one voter's calls that start together, only the newest counts. Those of `MARKET` belong to no voter.
-    newest = {call.model: call for call in starting}
+    # A call that was saved by 0.4.0 has no `tradable_from`.
+    starting = [call for call in unstarted if span.began_at >= (call.tradable_from or call.made_at)]
+
+    # Of one voter's calls that start together, as after a weekend, only the newest counts. Baseline calls all do.
+    newest_by_model = {call.model: call for call in starting}
     for call in starting:
-        call.awaits = ""
-        call.is_superseded = call.model != MARKET and call is not newest[call.model]
+        call.awaited_start_price = ""
+        call.is_superseded = call.model != NO_MODEL and call is not newest_by_model[call.model]
         call.started_at = span.began_at
-        call.until = clock.after(span.began_at, call.horizon_ns)
-        call.price = span.open
+        call.horizon_ends_at = clock.after(span.began_at, call.horizon_ns)  # in trading time
+        call.start_price = span.open
         call.high = span.open
         call.low = span.open
 
 
-def _advance_call(call: Prediction, span: Span) -> None:
-    """Follow a call that has started, and end it once its horizon is complete."""
-    if span.ended_at < call.started_at:  # it was delivered late
+def _advance_call(call: Call, span: PriceSpan) -> None:
+    """Update a started call's high and low with a bar or a tick, and end the call once its horizon is complete."""
+    if span.ended_at < call.started_at:  # these prices were delivered late
         return
 
     # The high and the low of a bar that began before the call may be older than the call.
-    is_whole = span.began_at >= call.started_at
-    call.high = max(call.high, span.high if is_whole else span.close)
-    call.low = min(call.low, span.low if is_whole else span.close)
+    is_within_call = span.began_at >= call.started_at
+    call.high = max(call.high, span.high if is_within_call else span.close)
+    call.low = min(call.low, span.low if is_within_call else span.close)
 
-    # A call that only measures the price move also notes the return at each new day's open (UTC).
-    if call.model == MARKET and len(call.opens) < MAX_ITEMS:
-        last_at = call.opens[-1].at if call.opens else call.started_at
-        if span.began_at // NS_PER_DAY > last_at // NS_PER_DAY:
-            call.opens += (DayOpen(at=span.began_at, return_pct=100.0 * (span.open / call.price - 1.0)),)
+    # A baseline call, which measures the plain price move, also records the return at each new UTC day's open.
+    if call.model == NO_MODEL and len(call.day_opens) < MAX_ITEMS:
+        last_open_at = call.day_opens[-1].at if call.day_opens else call.started_at
+        is_new_day = span.began_at // NS_PER_DAY > last_open_at // NS_PER_DAY
+        if is_new_day:
+            return_pct = 100.0 * (span.open / call.start_price - 1.0)
+            call.day_opens += (DayOpen(at=span.began_at, return_pct=return_pct),)
 
-    if span.ended_at >= call.until:
+    if span.ended_at >= call.horizon_ends_at:
         call.ended_at = span.ended_at
         call.end_price = span.close
 
 
-def follow_range(predictions: Predictions, high: float, low: float) -> None:
-    """Note the range of prices that neither start nor end a call."""
-    predictions.high = max(predictions.high, high)
-    predictions.low = min(predictions.low, low)
+def widen_pending_range(calls: InstrumentCalls, high: float, low: float) -> None:
+    """Record, once for all of an instrument's open calls, the range of prices that neither start nor end one."""
+    calls.pending_high = max(calls.pending_high, high)
+    calls.pending_low = min(calls.pending_low, low)
 
 
-def settle(predictions: Predictions) -> None:
-    """Give each running call the high and the low that they share for speed, and reset those."""
-    if predictions.high == -inf:
+def flush_pending_range(calls: InstrumentCalls) -> None:
+    """Copy the high and the low that an instrument's calls share for speed into each running call, and reset them."""
+    if calls.pending_high == -inf:  # no price has come since the last flush
         return
-    for call in predictions.open:
+    for call in calls.open:
         if not call.is_over:
-            call.high = max(call.high, predictions.high)
-            call.low = min(call.low, predictions.low)
-    predictions.high = -inf
-    predictions.low = inf
+            call.high = max(call.high, calls.pending_high)
+            call.low = min(call.low, calls.pending_low)
+    calls.pending_high = -inf
+    calls.pending_low = inf
 
 
-def adjust_prices(predictions: Predictions, factor: float) -> None:
-    """Adjust the running calls for a split or a dividend, so that it is no price move."""
-    settle(predictions)
-    for call in predictions.open:
+def adjust_prices(calls: InstrumentCalls, price_factor: float) -> None:
+    """Adjust the running calls for a split or a dividend, so that it is not scored as a price move."""
+    flush_pending_range(calls)
+    for call in calls.open:
         if not call.is_over:
-            call.price *= factor
-            call.high *= factor
-            call.low *= factor
+            call.start_price *= price_factor
+            call.high *= price_factor
+            call.low *= price_factor

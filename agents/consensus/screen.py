@@ -9,73 +9,76 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus.asking import ask_panel
 from quorum.agents.desk import Desk
-from quorum.agents.state.consensus import next_deadline, voting_setup
+from quorum.agents.state.consensus import ScreenState, earliest_deadline, voting_setup
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import QuestionAsked, QuestionEvent, VerdictFailed, VerdictGiven
 
 
-def adapt(desk: Desk, before: Book) -> None:
-    """Drop questions about instruments that have left the book, or all if the voting setup has changed."""
-    is_same = voting_setup(before) == voting_setup(desk.book)
-    asked = desk.voting.screen.asked
-    kept = {key: request for key, request in asked.items() if is_same and request.instrument in desk.instruments}
-    desk.voting.screen.asked = kept
-    desk.voting.screen.due = next_deadline(kept.values())
+def on_settings(desk: Desk, old_book: Book) -> None:
+    """Drop the screening model's questions about instruments that have left the book, or all if the voting changed."""
+    screen = desk.voting.screen
+    if voting_setup(old_book) != voting_setup(desk.book):
+        screen.unanswered = {}
+    screen.unanswered = {
+        question_id: question
+        for question_id, question in screen.unanswered.items()
+        if question.instrument in desk.instruments
+    }
+    screen.due = earliest_deadline(screen.unanswered.values())
 
 
-def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> None:
-    """Handle the screening model's answer: end the question if it sees nothing to do, and otherwise ask the other
-    models.
-
-    The other models are also asked if the screening model failed or answered late.
-    """
+def record_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> None:
+    """End a question if the screening model sees nothing to do. Otherwise, or if it failed, ask the other models."""
     settings = desk.book.analysts
-    if event.model != settings.screen or event.question not in desk.voting.screen.asked:
+    screening_model = settings.screen
+    if answer.model != screening_model or answer.question not in desk.voting.screen.unanswered:
         return
 
-    request = _pop(desk, event.question)
-    if isinstance(event, VerdictFailed) or not ends_question(event, request, settings.screen_confidence):
-        _ask_others(desk, request)
+    question = _pop_question(desk.voting.screen, answer.question)
+    if isinstance(answer, VerdictFailed) or not ends_question(answer, question, settings.screen_confidence):
+        _ask_other_models(desk, question)
         return
 
     # No vote follows, so the answer that was kept for it is dropped.
-    desk.voting.consensus.screening.pop(event.question, None)
+    desk.voting.tally.screening_answers.pop(answer.question, None)
     desk.emit(
         QuestionScreened,
-        event.instrument,
-        event.id,
-        instrument=event.instrument,
-        question=event.question,
-        model=event.model,
-        confidence=event.confidence,
-        spared=tuple([name for name in settings.models if name != settings.screen]),
+        answer.instrument,
+        answer.id,
+        instrument=answer.instrument,
+        question=answer.question,
+        model=answer.model,
+        confidence=answer.confidence,
+        spared=tuple([model for model in settings.models if model != screening_model]),
     )
 
 
-def pass_over_silence(desk: Desk) -> None:
-    """Ask the other models if the screening model has missed its deadline."""
-    for key in [key for key, request in desk.voting.screen.asked.items() if request.deadline_at <= desk.now]:
-        _ask_others(desk, _pop(desk, key))
+def escalate_overdue(desk: Desk) -> None:
+    """Ask the other models each question on which the screening model has missed its deadline."""
+    screen = desk.voting.screen
+    overdue = [question_id for question_id, question in screen.unanswered.items() if question.deadline_at <= desk.now]
+    for question_id in overdue:
+        _ask_other_models(desk, _pop_question(screen, question_id))
 
 
-def _pop(desk: Desk, question: str) -> QuestionAsked:
-    state = desk.voting.screen
-    request = state.asked.pop(question)
-    state.due = next_deadline(state.asked.values(), state.due)
-    return request
+def _pop_question(screen: ScreenState, question_id: str) -> QuestionAsked:
+    """Stop waiting for the screening model's answer to a question, and return the question."""
+    question = screen.unanswered.pop(question_id)
+    screen.due = earliest_deadline(screen.unanswered.values(), lower_bound=screen.due)
+    return question
 
 
-def _ask_others(desk: Desk, request: QuestionAsked) -> None:
-    """Send the same question to the other models. Their deadline counts from the original request."""
-    ask_panel(desk, replace(request, deadline_at=request.observed_at + desk.book.analysts.deadline_s * NS_PER_S))
+def _ask_other_models(desk: Desk, question: QuestionAsked) -> None:
+    """Send the screening model's question to the other models. Their deadline counts from when it was first asked."""
+    deadline_at = question.observed_at + desk.book.analysts.deadline_s * NS_PER_S
+    ask_panel(desk, replace(question, deadline_at=deadline_at))
 
 
-def ends_question(verdict: VerdictGiven, request: QuestionEvent, min_confidence: float) -> bool:
-    """Return whether the screening model's verdict makes it unnecessary to ask the other models.
-
-    That is so if it came in time, and is an abstention or a HOLD with at least `min_confidence`.
-    """
-    is_sure = not verdict.confidence or verdict.confidence >= min_confidence
-    return verdict.action == "HOLD" and is_sure and verdict.observed_at <= request.deadline_at
+def ends_question(verdict: VerdictGiven, question: QuestionEvent, min_confidence: float) -> bool:
+    """Return whether the screening model's verdict makes it unnecessary to ask the other models."""
+    if verdict.action != "HOLD" or verdict.observed_at > question.deadline_at:
+        return False
+    is_abstention = verdict.confidence == 0.0
+    return is_abstention or verdict.confidence >= min_confidence

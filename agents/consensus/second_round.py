@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from quorum.agents.consensus import tally
-from quorum.agents.consensus.briefing import briefed
+from quorum.agents.consensus.briefing import with_briefs
 from quorum.agents.consensus.prompt import digest_of
-from quorum.agents.consensus.tally import Result
+from quorum.agents.consensus.tally import VoteResult
 from quorum.agents.desk import Desk
-from quorum.agents.state.consensus import next_deadline, takes_side
+from quorum.agents.state.consensus import FirstRounds, earliest_deadline
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import MIN_FLAGGED_SCORE, score_injection
 from quorum.schemas.book.book import Book
@@ -23,73 +23,83 @@ from quorum.schemas.events.verdicts import REASON_CHARS, SECOND_ROUND, OpinionPa
 from quorum.schemas.fields import MAX_PARTS
 
 
-def expect(desk: Desk, asked: QuestionAsked) -> None:
+def store_first_round(first_rounds: FirstRounds, question: QuestionAsked) -> None:
     """Store a question during its first round of voting, in case the models disagree and must be asked again."""
-    state = desk.voting.first_rounds
-    state.asked[asked.question] = asked
-    state.due = min(state.due, asked.deadline_at)
+    first_rounds.asked[question.question] = question
+    first_rounds.due = min(first_rounds.due, question.deadline_at)
 
 
-def begin_if_answered(desk: Desk, question_id: str) -> Sequence[Result]:
-    """End the first round of voting on a question once every model has answered, and start a second if it is needed."""
-    question = desk.voting.consensus.open.get(question_id)
-    is_over = question and question.round == "first" and all(question.votes.values())
-    return _ask_again_or_count(desk, question_id) if is_over else ()
+def begin_if_answered(desk: Desk, question_id: str) -> Sequence[VoteResult]:
+    """End a question's first round once every model has answered. Return the results if no second round is needed."""
+    question = desk.voting.tally.open_questions.get(question_id)
+    if question and question.round == "first" and all(question.votes.values()):
+        return _ask_again_or_decide(desk, question_id)
+    return ()
 
 
-def begin_overdue(desk: Desk) -> Sequence[Result]:
-    """End each first round of voting whose deadline has passed, and start a second round where it is needed.
+def begin_overdue(desk: Desk) -> Sequence[VoteResult]:
+    """End each first round whose deadline has passed. Return the results of those that need no second round."""
+    first_rounds = desk.voting.first_rounds.asked
+    overdue = [question_id for question_id, question in first_rounds.items() if question.deadline_at <= desk.now]
+    results = list[VoteResult]()
+    for question_id in overdue:
+        results += _ask_again_or_decide(desk, question_id)
+    return results
 
-    Return the results of the votes that this decides.
+
+def _ask_again_or_decide(desk: Desk, question_id: str) -> Sequence[VoteResult]:
+    """End a question's first round: ask the voters again with each other's opinions, or else decide the vote now.
+
+    Return the results of the votes that this ends.
     """
-    over = [key for key, asked in desk.voting.first_rounds.asked.items() if asked.deadline_at <= desk.now]
-    return [result for key in over for result in _ask_again_or_count(desk, key)]
-
-
-def _ask_again_or_count(desk: Desk, question_id: str) -> Sequence[Result]:
-    """Ask again, or count the first round if a second could change nothing."""
-    state = desk.voting.first_rounds
-    first = state.asked.pop(question_id)
-    state.due = next_deadline(state.asked.values(), state.due)
-    if not (question := desk.voting.consensus.open.get(question_id)):  # superseded, or void under new settings
+    first_rounds = desk.voting.first_rounds
+    first_round = first_rounds.asked.pop(question_id)
+    first_rounds.due = earliest_deadline(first_rounds.asked.values(), lower_bound=first_rounds.due)
+    question = desk.voting.tally.open_questions.get(question_id)
+    if not question:  # a newer vote has superseded it, or new settings have voided it
         return ()
 
-    book = desk.book
-    sided = [vote for vote in question.votes.values() if vote and takes_side(vote)]
     # Only a voter that reads the prompt, and may see another's reasoning, can be asked again.
-    again = book.hearers([vote.model for vote in sided])
-    if not (again and tally.is_disputed(desk, question, sided, again)):
-        return tally.end_first_round(desk, question_id, ())
+    book = desk.book
+    cast_votes = tally.cast_votes_on(question)
+    models_to_ask = book.hearers([vote.model for vote in cast_votes])
+    if not (models_to_ask and tally.is_disputed(book.consensus, question, cast_votes, models_to_ask)):
+        return tally.end_first_round(desk, question_id, asked_again=())
 
-    prompt = (*first.prompt, *(_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in sided))
+    opinions = [_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in cast_votes]
+    prompt = (*first_round.prompt, *opinions)
     draft = replace(
-        first,
-        models=again,
+        first_round,
+        models=models_to_ask,
         shadows=(),
         prompt=prompt,
         prompt_sha256=digest_of(prompt),
         deadline_at=question.deadline_at,
     )
 
-    # Even if the question cannot be sent, the first votes of these models no longer count.
-    if len(prompt) > MAX_PARTS or draft.contradiction():
+    # `contradiction` is the event's own validation, which reports a prompt with too many bytes.
+    is_too_long = len(prompt) > MAX_PARTS or bool(draft.contradiction())
+    is_catching_up = desk.now < desk.breakers.catching_up_until
+    if is_too_long:
         desk.alert("warning", "a question has no room for its second round, so its vote fails; lower text.max_texts")
-    elif desk.breakers.catching_up_until <= desk.now < question.deadline_at:
-        desk.publish(briefed(book, draft), SECOND_ROUND + first.id)
-    return tally.end_first_round(desk, question_id, again)
+    elif not is_catching_up and desk.now < question.deadline_at:
+        desk.publish(with_briefs(book, draft), SECOND_ROUND + first_round.id)
+
+    # Even if the question was not sent, the first votes of these models no longer count.
+    return tally.end_first_round(desk, question_id, asked_again=models_to_ask)
 
 
 def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:
-    """Return an answer as others see it. Its reasons are left out if they look like an injection, or lift the mask."""
+    """Return a voter's answer as the others see it in the second round, without its reasoning if that is unsafe."""
     voter = book.models[vote.model]
-    # A voter that does not read the masked prompt may name the real instrument or prices in its reasons.
-    is_unmasked = book.analysts.mask and not voter.reads_prompt
-    is_withheld = is_unmasked or score_injection(verdict.reasoning).score >= MIN_FLAGGED_SCORE
+    # A masked prompt hides the instrument and its prices. A voter that does not read the prompt may name the real ones.
+    may_lift_mask = book.analysts.mask and not voter.reads_prompt
+    looks_like_injection = score_injection(verdict.reasoning).score >= MIN_FLAGGED_SCORE
     return OpinionPart(
         model=vote.model,
         has_read_texts=voter.reads_texts,
         action=verdict.action,
         confidence=verdict.confidence,
         weights=vote.weights,
-        text="" if is_withheld else cleaned(verdict.reasoning)[:REASON_CHARS],
+        text="" if may_lift_mask or looks_like_injection else cleaned(verdict.reasoning)[:REASON_CHARS],
     )

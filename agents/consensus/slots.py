@@ -17,117 +17,157 @@ from quorum.schemas.prompts import CANDLES, LONGER, Slot
 from quorum.schemas.zones import DAY_S
 from quorum.series.columns import column_of
 from quorum.series.define import Constants, Series, seconds_of
-from quorum.series.graph import Graph, place_of
+from quorum.series.graph import Graph, NodeInput, place_of
 from quorum.series.streaming import Indicators
 from quorum.series.warmup import SETTLED, bars_until_warm
 
-FEWEST_CANDLES = 200
-MOST_CANDLES = 2_000
-"""Bounds of the number of candles from which an indicator is computed."""
-_LONGER_S = (60, 3_600, 14_400, DAY_S, WEEK_S)
-_LONGER_BY = 5
+MIN_CANDLES = 200
+MAX_CANDLES = 2_000
+"""An indicator is computed from at least `MIN_CANDLES` and at most this many candles."""
+_USUAL_TIMEFRAMES_S = (60, 3_600, 14_400, DAY_S, WEEK_S, MONTH_S)
+_MIN_BARS_PER_LONGER_CANDLE = 5
+_LONGEST_DAY_S = DAY_S + 3_600
+"""A day has 25 hours when the clocks go back."""
 
 
 class SlotSource(NamedTuple):
     """The data behind one placeholder of a prompt: candles, an indicator on them, or an external series."""
 
     slot: str
-    instrument: int | None
-    """Index of the instrument, if it is not the question's own."""
+    instrument_index: int | None
+    """It is None for the question's own instrument."""
     bar_s: int
-    candles: int
+    candle_count: int
     indicator: Series | None = None
     series: str = ""
+    """This is the name of the external series, if the placeholder shows one."""
 
 
 def sources_of(book: Book) -> Iterator[SlotSource]:
-    """Yield the data source of each placeholder in a book's prompt. Raises BookError if the book cannot supply one."""
+    """Yield the data source of each placeholder (slot) for candles, an indicator or a series in a book's prompt.
+
+    Raises BookError if the book cannot supply one.
+    """
+    instrument_names = tuple([instrument.id for instrument in book.instruments])
     for slot in book.slots:
-        if slot.name == CANDLES or slot.is_expression:
-            try:
-                source = _source(slot, tuple([each.id for each in book.instruments]), book.features.bar_s)
-            except (TypeError, ValueError, ArithmeticError) as error:
-                raise BookError(f"analysts.prompt: {{{{{slot}}}}}: {error}") from None
-            if source and source.series and book.analysts.mask:
-                raise BookError(f"analysts.prompt: {{{{{slot}}}}} cannot be masked; remove it, or turn the mask off")
-            if source:
-                yield source
+        if not (slot.name == CANDLES or slot.is_expression):
+            continue
+
+        placeholder = "{{" + str(slot) + "}}"
+        try:
+            source = _slot_source(slot, instrument_names, book.features.bar_s)
+        except (TypeError, ValueError, ArithmeticError) as error:
+            raise BookError(f"analysts.prompt: {placeholder}: {error}") from None
+        if source is None:
+            continue
+
+        # The mask disguises prices by rescaling them, which cannot be done to an arbitrary external series.
+        if source.series and book.analysts.mask:
+            raise BookError(f"analysts.prompt: {placeholder} cannot be masked; remove it, or turn the mask off")
+        yield source
 
 
 @lru_cache(128)
-def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> SlotSource | None:
-    """Return a slot's source; None if it asks for longer candles than any that can be built."""
+def _slot_source(slot: Slot, instrument_names: tuple[str, ...], bar_s: int) -> SlotSource | None:
+    """Return the data source of a prompt's placeholder. Raises ValueError if bars of `bar_s` cannot supply it.
+
+    Return None if it asks for a longer timeframe, and there is none.
+    """
     if slot.is_expression:
-        source = _expression(slot.name, instruments, bar_s)
+        source = _expression_source(slot.name, instrument_names, bar_s)
     else:
-        count, timeframe, name, *_ = *slot.format.split(","), "", ""  # the timeframe and the instrument are optional
-        index = place_of(name, instruments) if name else None
-        # This asks for the shortest usual length that is at least `_LONGER_BY` of the book's bars.
+        # The format of a table of candles is `COUNT[,TIMEFRAME[,INSTRUMENT]]`.
+        count, timeframe, instrument_name, *_ = [*slot.format.split(","), "", ""]
+        instrument_index = place_of(instrument_name, instrument_names) if instrument_name else None
         if timeframe == LONGER:
-            longer = [
-                each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _can_be_built(each, bar_s)
-            ]
-            return SlotSource(str(slot), index, longer[0], int(count)) if longer else None
-        source = SlotSource(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
+            length_s = _longer_timeframe_s(bar_s)
+            if length_s is None:
+                return None
+        else:
+            length_s = seconds_of(timeframe) if timeframe else bar_s
+        source = SlotSource(str(slot), instrument_index, length_s, int(count))
 
     if not _can_be_built(source.bar_s, bar_s):
         raise ValueError(f"bars of {source.bar_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
     return source
 
 
-def _can_be_built(every_s: int, bar_s: int) -> bool:
-    """Return whether candles of `every_s` seconds can be built from bars of `bar_s`. Months are built from days."""
-    divided_s = every_s if every_s % MONTH_S else DAY_S
-    return every_s == bar_s or divided_s % bar_s == 0
+def _longer_timeframe_s(bar_s: int) -> int | None:
+    """Return the shortest usual timeframe that spans several bars and can be built from them, or None."""
+    for length_s in _USUAL_TIMEFRAMES_S:
+        if length_s >= _MIN_BARS_PER_LONGER_CANDLE * bar_s and _can_be_built(length_s, bar_s):
+            return length_s
+    return None
 
 
-def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSource:
-    """Return the source of a slot with an indicator or an external series. Raises ValueError if it is unusable."""
+def _can_be_built(length_s: int, bar_s: int) -> bool:
+    """Return whether candles of `length_s` can be built from bars of `bar_s`. Months are built from whole days."""
+    is_in_months = length_s % MONTH_S == 0
+    unit_s = DAY_S if is_in_months else length_s
+    return length_s == bar_s or unit_s % bar_s == 0
+
+
+def _expression_source(expression: str, instrument_names: tuple[str, ...], bar_s: int) -> SlotSource:
+    """Return the data source of a placeholder with an indicator or an external series, such as `rsi(14).every("1h")`.
+
+    Raises ValueError if a prompt cannot show it.
+    """
     from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
-    # A final `.of(...)` chooses the instrument, and `.every(...)` the length of the candles.
-    series = series_of(text)
-    index = None
+    # A final `.of(...)` chooses the instrument, and `.every(...)` the length of the candles. Both are peeled off.
+    series = series_of(expression)
+    instrument_index = None
     while series.definition in ("every", "of"):
-        kind = series.definition
-        series, detail = series.arguments
-        if kind == "of":
-            index = place_of(detail, instruments)
+        method = series.definition
+        series, argument = series.arguments
+        if method == "of":
+            instrument_index = place_of(argument, instrument_names)
         else:
-            bar_s = detail
-    if _chooses_its_data(series):
+            bar_s = argument
+    if _chooses_timeframe_or_instrument(series):
         raise ValueError(
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
 
-    # The expression's graph shows what it reads. An external series stands alone in it, and needs no candles.
-    graph = Graph(instruments[:1], bar_s)
-    node_number = graph.number(text, series, 0)
+    # The expression's graph of computations shows what it reads. An external series is its only node.
+    graph = Graph(instrument_names[:1], bar_s)
+    result_node = graph.number(expression, series, 0)
     is_external_series = len(graph.nodes) == 1 and [*graph.series.values()] == [None]
     if is_external_series:
-        return SlotSource(text, index, bar_s, 0, series=graph.nodes[0].name)
-    if graph.reads("member", "tone", "published", "position") or graph.dividends:
+        return SlotSource(expression, instrument_index, bar_s, candle_count=0, series=graph.nodes[0].name)
+
+    reads_more_than_candles = graph.reads("member", "tone", "published", "position") or graph.dividends
+    if reads_more_than_candles:
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
-
-    # The indicator is computed anew for each question, so its whole warm-up must be kept.
-    (needed,) = bars_until_warm(Indicators(graph), [node_number], [0.0], 0)
-    reads_clock = any(type(each) is Constants for node in graph.nodes for each in node.arguments)
-    bars_in_day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
-    if max(needed, bars_in_day) > MOST_CANDLES:
-        raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
-    candles = min(max(FEWEST_CANDLES, SETTLED * needed, bars_in_day), MOST_CANDLES)
-    return SlotSource(text, index, bar_s, candles, series)
+    candle_count = _candles_needed(graph, result_node, bar_s)
+    return SlotSource(expression, instrument_index, bar_s, candle_count, indicator=series)
 
 
-def _chooses_its_data(value: object) -> bool:
-    """Return whether a series, or one of its inputs, chooses a timeframe or an instrument."""
-    return isinstance(value, Series) and (
-        value.definition in ("every", "of") or any(map(_chooses_its_data, value.arguments))
-    )
+def _candles_needed(graph: Graph, indicator_node: NodeInput, bar_s: int) -> int:
+    """Return how many candles to store for an indicator in a prompt. Raises ValueError if it needs too many."""
+    # The indicator is computed anew for each question, so its whole warm-up must be stored.
+    (warm_up_bars,) = bars_until_warm(Indicators(graph), [indicator_node], [0.0], 0)
+
+    # An indicator that knows the time of day, such as a VWAP, needs all of a day.
+    reads_clock = any(type(argument) is Constants for node in graph.nodes for argument in node.arguments)
+    day_bars = _LONGEST_DAY_S // bar_s if reads_clock else 0
+    if max(warm_up_bars, day_bars) > MAX_CANDLES:
+        raise ValueError(f'it needs more than {MAX_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
+
+    # A smoothed indicator forgets its starting value only after several warm-ups.
+    bars_until_settled = SETTLED * warm_up_bars
+    return min(max(MIN_CANDLES, bars_until_settled, day_bars), MAX_CANDLES)
 
 
-def value_on(indicator: Series, candles: Floats, bar_s: int) -> float | None:
-    """Return an indicator's value after some candles; None if it has none."""
+def _chooses_timeframe_or_instrument(operand: object) -> bool:
+    """Return whether an indicator expression, or one of its inputs, uses `.every` or `.of`."""
+    if not isinstance(operand, Series):
+        return False
+    return operand.definition in ("every", "of") or any(map(_chooses_timeframe_or_instrument, operand.arguments))
+
+
+def indicator_value(indicator: Series, candles: Floats, bar_s: int) -> float | None:
+    """Return an indicator's value at the last of these candles, or None if it has no finite value there."""
     try:
         value = column_of(indicator, candles, bar_s).item(-1)
     except ArithmeticError, ValueError:

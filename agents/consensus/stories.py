@@ -22,19 +22,21 @@ from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.names import names_of
 from quorum.schemas.press_names import Mentions
 
-NAMED_IN_HEADLINE = 3
-NAMED_IN_BODY = 1
-FILED_UNDER_IT_OR_MARKET = 2
-"""Points of relevance."""
-MOST_SOURCES = 3
+HEADLINE_POINTS = 3
+"""A story gets these points of relevance for naming the instrument in its headline."""
+BODY_POINTS = 1
+"""It gets these for naming the instrument only in its body."""
+TAGGED_POINTS = 2
+"""It gets these if it is filed under the instrument or the whole market."""
+MAX_SOURCE_POINTS = 3
 """Each source of a story adds a point, up to this many. Further sources only break ties."""
 FEW_STORIES = 8
 """Up to this many stories, none can crowd out another."""
 SAME_TOPIC_PCT = 60
-"""Similarity in meaning from which two headlines are about the same topic."""
+"""From this similarity in meaning, two headlines are about the same topic."""
 CHARS_PER_TOKEN = 4
 LABEL_TOKENS = 15
-"""For the line that gives a story's source and age."""
+"""The line that gives a story's source and age takes this many tokens."""
 Story = list[QuotableText]
 """Texts about the same event, oldest first."""
 
@@ -52,144 +54,172 @@ class Rank(IntEnum):
 
 
 @dataclass(slots=True)
-class Ranked:
-    """A story, with what decides its place in a question."""
+class RankedStory:
+    """A story, with what decides its order in a prompt."""
 
-    story: Story
+    texts: Story
     rank: Rank
     sources: dict[str, None]
 
 
-def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart], int]:
+def select_stories(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart], int]:
     """Select the news stories for a prompt about an instrument. Return them, and the number of unread texts left out.
 
-    They are listed in the order of their importance, as far as `text.max_texts` and `text.max_tokens` allow. A story
-    quotes its first text, so that nobody can replace it by copying its headline.
+    The most important come first, as far as `text.max_texts` and `text.max_tokens` allow.
     """
     settings = desk.book.text
-    if not settings.max_texts or all(prompt and "texts" not in prompt.shows for prompt in desk.book.prompts):
+    no_prompt_shows_texts = all(prompt and "texts" not in prompt.shows for prompt in desk.book.prompts)
+    if settings.max_texts == 0 or no_prompt_shows_texts:
         return [], 0
 
+    # Texts are numbered as they arrive. The bookmark has the last number before the instrument's previous question.
     bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()
-    stories = _ranked(desk, instrument, _candidates(desk, instrument, bookmark), bookmark)
+    stories = _recent_stories(desk, instrument, bookmark.number)
+    stories = _by_importance(desk, instrument, stories, bookmark.number)
 
-    parts: list[TextPart] = []
-    tokens = 0
-    # All unread texts count as left out, until their story is shown. The first story may exceed `max_tokens`.
-    left_out = bookmark.unread
+    sections: list[TextPart] = []
+    total_tokens = 0
+    unread_shown = 0
     for story in stories[: settings.max_texts]:
-        part = _part_of(desk, story, bookmark)
-        tokens += LABEL_TOKENS + (len(part.text) + len(part.last_headline)) // CHARS_PER_TOKEN
-        if parts and settings.max_tokens and tokens > settings.max_tokens:
+        section = _story_section(desk, story, bookmark.number)
+        total_tokens += LABEL_TOKENS + (len(section.text) + len(section.last_headline)) // CHARS_PER_TOKEN
+        is_over_budget = settings.max_tokens and total_tokens > settings.max_tokens
+        if sections and is_over_budget:  # the first story is shown however long it is
             break
-        parts.append(part)
-        left_out -= 0 if part.is_old else len(story)
-    return parts, max(left_out, 0)  # an instrument that has just been added has not counted the earlier texts
+        sections.append(section)
+        if not section.is_old:
+            unread_shown += len(story)
+
+    # An instrument that has just been added has not counted the earlier texts, so it may show more than it counted.
+    return sections, max(bookmark.unread - unread_shown, 0)
 
 
-def _part_of(desk: Desk, story: Story, bookmark: Bookmark) -> TextPart:
-    """Return a story as a prompt shows it: its first text, how often it was retold, and its newest headline."""
-    first, *others = story
+def _story_section(desk: Desk, story: Story, last_read_number: int) -> TextPart:
+    """Return a story as a prompt shows it: its first text, how often it was retold, and its newest headline.
+
+    The first text is the one quoted, so that nobody can replace a story by copying its headline.
+    """
+    original, *retellings = story
+    newest_headline = story[-1].headline
     return TextPart(
-        cites=first.id,
-        observed_at=first.observed_at,
-        source=first.source,
-        text=first.text,
-        sentiment=first.sentiment,
-        about=first.key if is_about_other_subject(desk, first.key) else "",
-        retellings=len(others),
-        last_headline=others[-1].headline if others and others[-1].headline != first.headline else "",
-        is_old=first.number <= bookmark.number,
-        delay_s=first.delay_s if first.delay_s > MIN_SHOWN_DELAY_S else 0,
+        cites=original.id,
+        observed_at=original.observed_at,
+        source=original.source,
+        text=original.text,
+        sentiment=original.sentiment,
+        about=original.key if is_about_other_subject(desk, original.key) else "",
+        retellings=len(retellings),
+        last_headline=newest_headline if newest_headline != original.headline else "",
+        is_old=original.number <= last_read_number,
+        delay_s=original.delay_s if original.delay_s > MIN_SHOWN_DELAY_S else 0,
     )
 
 
-def _candidates(desk: Desk, instrument: InstrumentState, bookmark: Bookmark) -> list[Story]:
-    """Return the texts since the last question by story, and the other stories within the window."""
-    window_ns = desk.book.text.window_min * NS_PER_MIN
-    unread_ns = retention_min(desk) * NS_PER_MIN
+def _recent_stories(desk: Desk, instrument: InstrumentState, last_read_number: int) -> list[Story]:
+    """Group the recent vetted texts about an instrument by story. Stories with unread texts come first.
 
-    new: dict[int, Story] = {}
-    old: dict[int, Story] = {}
-    for each in desk.texts.quoted:
-        if each.vetted and instrument.name in instruments_concerned(desk, each.key):
-            age = instrument.clock.age(each.observed_at, desk.now)
-            if each.number > bookmark.number and age <= unread_ns:
-                new.setdefault(each.story, []).append(each)
-            elif age < window_ns:
-                old.setdefault(each.story, []).append(each)
-    return [*new.values(), *(texts for story, texts in old.items() if story not in new)]
+    Such a story consists of its unread texts alone. A text is unread if it has come since the last question.
+    """
+    max_read_age_ns = desk.book.text.window_min * NS_PER_MIN
+    max_unread_age_ns = retention_min(desk) * NS_PER_MIN
+
+    unread_by_story: dict[int, Story] = {}
+    read_by_story: dict[int, Story] = {}
+    for text in desk.texts.quoted:
+        if not (text.vetted and instrument.name in instruments_concerned(desk, text.key)):
+            continue
+        age_ns = instrument.clock.age(text.observed_at, desk.now)  # in trading time
+        if text.number > last_read_number and age_ns <= max_unread_age_ns:
+            unread_by_story.setdefault(text.story, []).append(text)
+        elif age_ns < max_read_age_ns:
+            read_by_story.setdefault(text.story, []).append(text)
+
+    old_stories = [texts for story_id, texts in read_by_story.items() if story_id not in unread_by_story]
+    return [*unread_by_story.values(), *old_stories]
 
 
-def _ranked(desk: Desk, instrument: InstrumentState, stories: list[Story], bookmark: Bookmark) -> list[Story]:
-    """Return stories in the order of their rank, their relevance, their sources, and when they were last told."""
+def _by_importance(desk: Desk, instrument: InstrumentState, stories: list[Story], last_read_number: int) -> list[Story]:
+    """Sort news stories by their rank, relevance, number of sources and recency, the most important first."""
     if len(stories) <= 1:
         return stories
-    ranked = []
-    for story in stories:
-        sources = [source.casefold() for each in story for source in (each.source, *each.copied_by)]
-        ranked.append(Ranked(story, _rank(desk, story[0], bookmark), dict.fromkeys(sources)))
 
-    def importance(each: Ranked) -> tuple[float, ...]:
-        points = _relevance(desk, instrument, each.story[0], each.sources)
-        return each.rank, points, len(each.sources), each.story[-1].number
+    ranked = []
+    for texts in stories:
+        sources = [source.casefold() for text in texts for source in (text.source, *text.copied_by)]
+        ranked.append(RankedStory(texts, _rank(desk, texts[0], last_read_number), dict.fromkeys(sources)))
+
+    def importance(story: RankedStory) -> tuple[float, ...]:
+        relevance = _relevance(desk, instrument, story.texts[0], story.sources)
+        newest_text_number = story.texts[-1].number
+        return story.rank, relevance, len(story.sources), newest_text_number
 
     ranked.sort(key=importance, reverse=True)
-    # Joining topics changes ranks and sources, so the stories are sorted again.
+
+    # Many stories on one topic would crowd out the others. Merging them changes ranks and sources, and so the order.
     if len(ranked) > FEW_STORIES:
-        _join_topics([each for each in ranked if each.rank == Rank.NEW and each.story[0].is_article])
+        new_articles = [story for story in ranked if story.rank == Rank.NEW and story.texts[0].is_article]
+        _merge_topics(new_articles)
         ranked.sort(key=importance, reverse=True)
-    return [each.story for each in ranked]
+    return [story.texts for story in ranked]
 
 
-def _join_topics(articles: list[Ranked]) -> None:
+def _merge_topics(articles: list[RankedStory]) -> None:
     """Let the first story on each topic stand for it, with the sources of all, and rank the others as repeats.
 
-    A big event is told in many ways, which differ too much to be one story. They would crowd out all other news. A
-    denial never counts as a repeat of what it denies.
+    A big event is told in many ways, which differ too much to be one story. They would crowd out all other news.
     """
-    leaders: list[tuple[Ranked, HeadlineFeatures]] = []
+    topics: list[tuple[RankedStory, HeadlineFeatures]] = []
     for article in articles:
-        features = features_of(article.story[0].headline)
-        alike = are_similar(features.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
-        same_topic = (
-            leader
-            for leader, known in compress(leaders, alike)
-            if ("not" in known.stances) == ("not" in features.stances)
-        )
-        if leader := next(same_topic, None):
-            leader.sources |= article.sources
-            article.rank = Rank.REPEAT
+        headline = features_of(article.texts[0].headline)
+        topic_vectors = [topic_headline.vector for _, topic_headline in topics]
+        is_similar_by_topic = are_similar(headline.vector, topic_vectors, SAME_TOPIC_PCT)
+
+        for first_story, topic_headline in compress(topics, is_similar_by_topic):
+            # A headline that denies a report is similar to it, but is no repeat.
+            has_same_stance = ("not" in topic_headline.stances) == ("not" in headline.stances)
+            if has_same_stance:
+                first_story.sources |= article.sources
+                article.rank = Rank.REPEAT
+                break
         else:
-            leaders.append((article, features))
+            topics.append((article, headline))
 
 
-def _rank(desk: Desk, first: QuotableText, bookmark: Bookmark) -> Rank:
-    """Return the rank of the story that begins with `first`. Texts up to `bookmark` predate the last question."""
-    is_old = first.number <= bookmark.number
-    if first.is_filing and not is_about_other_subject(desk, first.key):
-        return Rank.REPEAT if is_old else Rank.FILING
-    if is_routine(first.headline):
+def _rank(desk: Desk, first_text: QuotableText, last_read_number: int) -> Rank:
+    """Classify a story by the first text that is shown of it. Texts up to `last_read_number` are not new."""
+    is_already_read = first_text.number <= last_read_number
+    is_filing_of_instrument = first_text.is_filing and not is_about_other_subject(desk, first_text.key)
+    if is_filing_of_instrument:
+        return Rank.REPEAT if is_already_read else Rank.FILING
+    if is_routine(first_text.headline):
         return Rank.ROUTINE
-    if is_old:
+    if is_already_read:
         return Rank.OLD
-    return Rank.REPEAT if first.story <= bookmark.number else Rank.NEW
+
+    # A story's id is the number of the text that began it.
+    retells_old_story = first_text.story <= last_read_number
+    return Rank.REPEAT if retells_old_story else Rank.NEW
 
 
-def _relevance(desk: Desk, instrument: InstrumentState, first: QuotableText, sources: Collection[str]) -> float:
-    """Return the points of the story that begins with `first`, times the weight of its best source."""
-    points = min(len(sources), MOST_SOURCES)
-    if not is_about_other_subject(desk, first.key):
-        points += FILED_UNDER_IT_OR_MARKET
-    named_at = desk.derived(_mentions)[instrument.name].find(first.text)
-    if named_at is not None:
-        points += NAMED_IN_HEADLINE if named_at < first.title_chars else NAMED_IN_BODY
-    return points * max(desk.book.text.source_weights.get(source, 1.0) for source in sources)
+def _relevance(desk: Desk, instrument: InstrumentState, first_text: QuotableText, sources: Collection[str]) -> float:
+    """Score how much a story matters to an instrument: by its sources, its tag, and where it names the instrument."""
+    points = min(len(sources), MAX_SOURCE_POINTS)
+    if not is_about_other_subject(desk, first_text.key):
+        points += TAGGED_POINTS
+
+    mention_offset = desk.derived(_mention_finders)[instrument.name].find(first_text.text)
+    if mention_offset is not None:
+        is_in_headline = mention_offset < first_text.title_chars
+        points += HEADLINE_POINTS if is_in_headline else BODY_POINTS
+
+    best_source_weight = max(desk.book.text.source_weights.get(source, 1.0) for source in sources)
+    return points * best_source_weight
 
 
-def _mentions(desk: Desk) -> dict[str, Mentions]:
-    """Return what finds each instrument in a text."""
-    return {
-        each.id: Mentions(text_keys_of(each.id)[-1], [*each.press_names, *names_of(each.id)])
-        for each in desk.book.instruments
-    }
+def _mention_finders(desk: Desk) -> dict[str, Mentions]:
+    """Return, for each instrument, what finds its ticker or one of its names in a text."""
+    finders = {}
+    for instrument in desk.book.instruments:
+        ticker = text_keys_of(instrument.id)[-1]
+        finders[instrument.id] = Mentions(ticker, [*instrument.press_names, *names_of(instrument.id)])
+    return finders

@@ -11,21 +11,21 @@ If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import takewhile
 from math import fsum
 from typing import Literal
 
 from quorum.agents import agenda
-from quorum.agents.consensus.weights import agreed, feasible
+from quorum.agents.consensus.weights import agreed_weights, feasible_weights
 from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
 from quorum.agents.policy.suggested_levels import plausible
-from quorum.agents.rollout.stages import panel_of
-from quorum.agents.state.accuracy import EQUAL, INT_ZERO, weights_of
-from quorum.agents.state.consensus import OpenQuestion, next_deadline, takes_side, voting_setup
+from quorum.agents.rollout.trials import panel_of
+from quorum.agents.state.accuracy import EQUAL_WEIGHT, vote_weights
+from quorum.agents.state.consensus import OpenQuestion, earliest_deadline, takes_side, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, Vote
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import (
@@ -39,331 +39,424 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.fields import as_name
 
 ACTIONS: tuple[Action, ...] = ("BUY", "SELL", "HOLD")
-Result = ConsensusReached | ConsensusFailed
-SILENT = "no answer by the deadline"
+VoteResult = ConsensusReached | ConsensusFailed
+
+# Why a model has no vote
+MISSED_DEADLINE = "no answer by the deadline"
 NOT_NEEDED = "not waited for"
 DEMOTED = "lost its vote"
 
 
-def adapt(desk: Desk, before: Book) -> None:
-    """Drop questions about instruments that have left the book, or all if the voting setup has changed."""
-    state = desk.voting.consensus
-    if voting_setup(before) != voting_setup(desk.book):
-        state.open.clear()
-        state.screening.clear()
+def on_settings(desk: Desk, old_book: Book) -> None:
+    """Drop the open questions about instruments that have left the book, or all if the voting setup has changed."""
+    tally = desk.voting.tally
+    if voting_setup(old_book) != voting_setup(desk.book):
+        tally.open_questions.clear()
+        tally.screening_answers.clear()
 
     # A question about the portfolio lasts only as long as the instruments stay the same.
-    known = {*desk.instruments, PORTFOLIO} if before.instruments == desk.book.instruments else desk.instruments
-    state.open = {key: question for key, question in state.open.items() if question.instrument in known}
-    state.due = next_deadline(state.open.values())
+    valid_subjects = set(desk.instruments)
+    if old_book.instruments == desk.book.instruments:
+        valid_subjects.add(PORTFOLIO)
+    tally.open_questions = {
+        question_id: question
+        for question_id, question in tally.open_questions.items()
+        if question.instrument in valid_subjects
+    }
+    tally.due = earliest_deadline(tally.open_questions.values())
 
 
-def _screen_has_vote(desk: Desk) -> bool:
-    return desk.book.analysts.screen in desk.book.analysts.models
+# Collecting votes
 
 
-def expect_votes(desk: Desk, event: QuestionAsked) -> None:
-    """Start collecting votes on a question. While only the screening model is asked, keep a place for its vote."""
-    if desk.book.analysts.screen not in event.models:
-        _open_question(desk, event).votes |= {model: None for model in event.models if model not in event.shadows}
-    elif _screen_has_vote(desk):
-        desk.voting.consensus.screening[event.question] = None
+def expect_votes(desk: Desk, asked: QuestionAsked) -> None:
+    """Start collecting votes on a question that has been sent to the models."""
+    screening_model = desk.book.analysts.screen
+    screening_model_votes = screening_model in desk.book.analysts.models
+    tally = desk.voting.tally
+
+    # The screening model is asked first and alone. If it also votes, its answer is kept until the others are asked.
+    if screening_model in asked.models:
+        if screening_model_votes:
+            tally.screening_answers[asked.question] = None
+        return
+
+    question = _new_open_question(desk, asked)
+    tally.open_questions[asked.question] = question
+    tally.due = min(tally.due, asked.deadline_at)
+
+    if screening_model_votes:
+        question.votes[screening_model] = None
+        screening_answer = tally.screening_answers.pop(asked.question, None)
+        if screening_answer and _is_countable(screening_answer, question):
+            _record_vote(desk, screening_answer, question)
+
+    # None marks a vote as awaited. Shadows are asked, but have no vote.
+    question.votes |= {model: None for model in asked.models if model not in asked.shadows}
 
 
-def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
-    """Open a question, and count the screening model's answer if that model has a vote."""
-    state = desk.voting.consensus
-    question = OpenQuestion(instrument=event.instrument, deadline_at=event.deadline_at, votes={}, verdicts={})
-    question.round = "first" if desk.book.consensus.second_round else "only"
+def _new_open_question(desk: Desk, asked: QuestionAsked) -> OpenQuestion:
+    """Build the record in which the votes on a question are collected."""
+    settings = desk.book.consensus
+    question = OpenQuestion(instrument=asked.instrument, deadline_at=asked.deadline_at, votes={}, verdicts={})
+    question.round = "first" if settings.second_round else "only"
 
-    # The answers are checked against what the question has shown.
-    for part in event.prompt:
-        if type(part) is PricePart and part.instrument == event.instrument:
-            question.price = part.close
-            question.atr = part.atr
-    if event.instrument == PORTFOLIO:
-        question.universe = {part.instrument: part.shortable for part in event.prompt if type(part) is PricePart}
+    # The answers' stops, take-profits and weights are checked against what the question has shown.
+    prices = [section for section in asked.prompt if type(section) is PricePart]
+    for price in prices:
+        if price.instrument == asked.instrument:
+            question.price = price.close
+            question.atr = price.atr
+    if asked.instrument == PORTFOLIO:
+        question.portfolio_instruments = {price.instrument: price.shortable for price in prices}
 
-    if desk.book.consensus.weights == "accuracy":
-        voters = panel_of(desk, event.question).voters
-        question.weights = weights_of(voters, state.accuracy, desk.book.consensus.prior_outcomes)
-
-    state.open[event.question] = question
-    state.due = min(state.due, event.deadline_at)
-
-    if _screen_has_vote(desk):
-        question.votes[desk.book.analysts.screen] = None
-        answer = state.screening.pop(event.question, None)
-        if answer and _is_countable(answer, question):
-            _count(desk, answer, question)
+    if settings.weights == "accuracy":
+        voters = panel_of(desk, asked.question).voters
+        question.vote_weights = vote_weights(voters, desk.voting.tally.accuracy, settings.prior_outcomes)
     return question
 
 
-def strike(desk: Desk, event: ModelStageChanged) -> Sequence[Result]:
-    """Remove a model that may no longer vote from all undecided questions, so that the remaining models decide them."""
-    if event.stage in VOTING:
+def drop_demoted_voter(desk: Desk, change: ModelStageChanged) -> Sequence[VoteResult]:
+    """Void the votes of a model that may no longer vote. Return the results of the questions that this decides."""
+    if change.stage in VOTING:
         return ()
 
-    model = event.model
-    struck = [(key, each) for key, each in desk.voting.consensus.open.items() if model in each.votes]
-    for _, question in struck:
-        question.votes[model] = _no_vote(question, model, DEMOTED)
-    return [result for key, question in struck for result in _conclude(desk, key, question)]
+    open_questions = desk.voting.tally.open_questions
+    affected = {
+        question_id: question for question_id, question in open_questions.items() if change.model in question.votes
+    }
+    for question in affected.values():
+        question.votes[change.model] = _failed_vote(question, change.model, DEMOTED)
+
+    results = list[VoteResult]()
+    for question_id, question in affected.items():
+        results += _close_if_decided(desk, question_id, question)
+    return results
 
 
-def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
+def count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[VoteResult]:
     """Record a model's answer or failure in its open question, and return the results of any votes that this ends.
 
     A late or repeated answer is ignored.
     """
-    state = desk.voting.consensus
+    tally = desk.voting.tally
 
     # The screening model answers before the question is open, so its vote is kept until then.
-    if event.model == desk.book.analysts.screen and event.question in state.screening:
-        state.screening[event.question] = event
+    if answer.model == desk.book.analysts.screen and answer.question in tally.screening_answers:
+        tally.screening_answers[answer.question] = answer
         return ()
 
-    question = state.open.get(event.question)
-    if not (question and _is_countable(event, question)):
+    question = tally.open_questions.get(answer.question)
+    if not (question and _is_countable(answer, question)):
         return ()
-    _count(desk, event, question)
-    if all(question.votes.values()):
-        return _conclude(desk, event.question, question)
+    _record_vote(desk, answer, question)
+    have_all_answered = all(question.votes.values())
+    if have_all_answered:
+        return _close_if_decided(desk, answer.question, question)
 
-    # Other answers may come in the same moment. They all count, so that their order changes nothing.
-    state.answered[event.question] = None
+    # Other answers may come in the same moment. The count waits for its end, so that their order changes nothing.
+    tally.newly_answered[answer.question] = None
     agenda.decide_by(desk, desk.now)
     return ()
 
 
-def _is_countable(event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
+def _is_countable(answer: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
     """Return whether an answer is on time, was asked for in this round, and is the model's first."""
-    is_on_time = event.observed_at <= question.deadline_at
-    is_awaited = event.model in question.votes and question.votes[event.model] is None
-    is_of_this_round = event.is_second_round == (question.round == "second")
+    is_on_time = answer.observed_at <= question.deadline_at
+    is_awaited = answer.model in question.votes and question.votes[answer.model] is None
+    is_of_this_round = answer.is_second_round == (question.round == "second")
     return is_on_time and is_awaited and is_of_this_round
 
 
-def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
-    """Record an answer as a vote."""
-    if not isinstance(event, VerdictGiven):
-        failure = as_name(f"{event.reason}: {event.detail}" if event.detail else event.reason)
-        question.votes[event.model] = _no_vote(question, event.model, failure, event.id)
-    elif question.universe:
-        _count_portfolio(desk, event, question)
+def _record_vote(desk: Desk, answer: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
+    """Record a model's answer, or its failure to give one, as its vote on a question."""
+    if not isinstance(answer, VerdictGiven):
+        failure = as_name(f"{answer.reason}: {answer.detail}" if answer.detail else answer.reason)
+        question.votes[answer.model] = _failed_vote(question, answer.model, failure, verdict_id=answer.id)
+    elif question.portfolio_instruments:
+        _record_portfolio_vote(answer, question, desk.book.consensus.min_confidence)
     else:
-        _count_action(desk, event, question)
+        _record_instrument_vote(desk, answer, question)
 
 
-def _count_portfolio(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
+def _record_portfolio_vote(verdict: VerdictGiven, question: OpenQuestion, min_confidence: float) -> None:
     """Record a vote on the portfolio. A verdict without weights, or with too little confidence, is an abstention."""
-    is_sure = verdict.confidence and verdict.confidence >= desk.book.consensus.min_confidence
-    if is_sure and verdict.weights is not None:
-        weights = feasible(verdict.weights, question.universe)
+    is_confident = verdict.confidence > 0.0 and verdict.confidence >= min_confidence
+    if is_confident and verdict.weights is not None:
+        weights = feasible_weights(verdict.weights, question.portfolio_instruments)
         confidence = verdict.confidence
     else:
         weights = None
         confidence = 0.0
 
-    model = verdict.model
-    question.verdicts[model] = verdict
-    question.votes[model] = Vote(
-        model=model, action="HOLD", confidence=confidence, verdict=verdict.id, weights=weights, keeps=verdict.keeps
+    question.verdicts[verdict.model] = verdict
+    question.votes[verdict.model] = Vote(
+        model=verdict.model,
+        action="HOLD",  # the weights say what to do
+        confidence=confidence,
+        verdict=verdict.id,
+        weights=weights,
+        keeps=verdict.keeps,
     )
 
 
-def _count_action(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
-    """Record a vote on one instrument. A BUY or SELL is kept without the levels that are implausible at its price."""
-    action, confidence = desk.voting.consensus.counted(verdict, desk.book)
-    checked = verdict
-    ignored = ""
+def _record_instrument_vote(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
+    """Record a vote on one instrument. A stop or a take-profit that is implausible at the shown price is dropped."""
+    action, confidence = desk.voting.tally.effective_answer(verdict, desk.book.consensus)
+    checked_verdict = verdict
+    ignored_levels = ""
     if action != "HOLD":
-        checked, ignored = plausible(verdict, question.price, question.atr)
+        checked_verdict, ignored_levels = plausible(verdict, question.price, question.atr)
 
-    model = verdict.model
-    weight = question.weights.get(model)
-    question.verdicts[model] = checked
-    question.votes[model] = Vote(
-        model=model, action=action, confidence=confidence, verdict=verdict.id, weight=weight, ignored=ignored
+    question.verdicts[verdict.model] = checked_verdict
+    question.votes[verdict.model] = Vote(
+        model=verdict.model,
+        action=action,
+        confidence=confidence,
+        verdict=verdict.id,
+        weight=question.vote_weights.get(verdict.model),
+        ignored=ignored_levels,
     )
 
 
-def is_disputed(desk: Desk, question: OpenQuestion, sided: list[Vote], again: Sequence[str]) -> bool:
-    """Return whether a second round of voting is worthwhile: the first-round votes `sided` are enough, but disagree.
+def cast_votes_on(question: OpenQuestion) -> list[Vote]:
+    """Return the votes that count: those that have come in, and are neither failures nor abstentions."""
+    return [vote for vote in question.votes.values() if vote and takes_side(vote)]
 
-    It is not if the votes of the models outside `again`, which would not be asked again, already decide the result.
+
+# Second rounds
+
+
+def is_disputed(
+    settings: ConsensusSettings, question: OpenQuestion, cast_votes: list[Vote], askable_again: Sequence[str]
+) -> bool:
+    """Return whether a second round is worthwhile: enough models have voted, they differ, and it could matter."""
+    do_votes_differ = any(
+        vote.action != cast_votes[0].action or vote.weights != cast_votes[0].weights for vote in cast_votes
+    )
+
+    # The models that cannot be asked again may already decide the result among themselves. They never settle a
+    # portfolio, though, because every answer may change its weights.
+    final_votes = [vote for vote in cast_votes if vote.model not in askable_again]
+    is_settled = not question.portfolio_instruments and bool(_winning_votes(settings, final_votes))
+    return do_votes_differ and _make_quorum(settings, cast_votes) and not is_settled
+
+
+def end_first_round(desk: Desk, question_id: str, asked_again: Sequence[str]) -> Sequence[VoteResult]:
+    """End the first round of voting on a question, and wait for second answers from the models in `asked_again`.
+
+    Other models that have not answered count as failed. Return the results of any votes that this ends. If no model is
+    asked again, the question is decided now.
     """
-    differ = any((vote.action, vote.weights) != (sided[0].action, sided[0].weights) for vote in sided)
-    standing = [vote for vote in sided if vote.model not in again]
-    # The other votes never settle a portfolio, because every answer may change its weights.
-    is_settled = not question.universe and _agreeing(desk, standing)
-    return differ and _are_enough(desk, sided) and not is_settled
+    question = desk.voting.tally.open_questions[question_id]
+    for vote in _all_votes(question, missing_reason=MISSED_DEADLINE):
+        question.votes[vote.model] = None if vote.model in asked_again else vote
+    question.round = "second" if asked_again else "only"
+    return _close_if_decided(desk, question_id, question)
 
 
-def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Sequence[Result]:
-    """End the first round of voting on a question, and wait for second answers from the models in `again`.
-
-    Other models that have not answered count as failed. Return the results of any votes that this ends. If `again` is
-    empty, the question is decided now.
-    """
-    question = desk.voting.consensus.open[question_id]
-    question.votes = {vote.model: None if vote.model in again else vote for vote in _all_votes(question, SILENT)}
-    question.round = "second" if again else "only"
-    return _conclude(desk, question_id, question)
+# Deciding
 
 
-def close_due(desk: Desk) -> Sequence[Result]:
-    """Decide the questions that this moment's answers settle, and those whose deadline has passed."""
-    state = desk.voting.consensus
-    if desk.now < state.due and not state.answered:
+def close_due(desk: Desk) -> Sequence[VoteResult]:
+    """Close the questions that this moment's answers decide or whose deadline has passed, and return the results."""
+    tally = desk.voting.tally
+    if desk.now < tally.due and not tally.newly_answered:
         return ()
-    answered, state.answered = state.answered, {}
+    newly_answered = tally.newly_answered
+    tally.newly_answered = {}
 
-    results = list[Result]()
-    for key, question in list(state.open.items()):
-        time_is_up = desk.now >= question.deadline_at
-        if time_is_up or key in answered:
-            results += _conclude(desk, key, question, time_is_up=time_is_up)
+    results = list[VoteResult]()
+    for question_id, question in list(tally.open_questions.items()):
+        is_overdue = desk.now >= question.deadline_at
+        if is_overdue or question_id in newly_answered:
+            results += _close_if_decided(desk, question_id, question, is_overdue=is_overdue)
     return results
 
 
-def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:
-    """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
-    state = desk.voting.consensus
-    if question.round == "first":  # `second_round` ends that round
+def _close_if_decided(
+    desk: Desk, question_id: str, question: OpenQuestion, *, is_overdue: bool = False
+) -> Sequence[VoteResult]:
+    """Close a question if its result is certain. Return that result, after those of the questions it supersedes."""
+    tally = desk.voting.tally
+    if question.round == "first":  # a second round may follow
         return ()
-    if question_id not in state.open:  # this event may have decided a newer question
+    if question_id not in tally.open_questions:  # a newer question has just superseded it
+        return ()
+    result = _emit_result_if_certain(desk, question_id, question, is_overdue=is_overdue)
+    if result is None:
         return ()
 
-    sided = [vote for vote in question.votes.values() if vote and takes_side(vote)]
-    has_quorum = _are_enough(desk, sided)
-    is_waiting = not (time_is_up or all(question.votes.values()))
-
-    # Only a question about the portfolio has a `universe`.
-    if has_quorum and question.universe:
-        if is_waiting:  # every answer may change the weights
-            return ()
-        result = _reached_on_portfolio(desk, question_id, question, sided)
-    elif has_quorum and (agreeing := _agreeing(desk, sided)):
-        result = _reached(desk, question_id, question, agreeing, is_fallback=False)
-    elif desk.book.consensus.fallback and (fallback_votes := _fallback(desk, question, sided, time_is_up=time_is_up)):
-        result = _reached(desk, question_id, question, fallback_votes, is_fallback=True)
-    elif is_waiting:
-        return ()
-    else:
-        result = _failed(desk, question_id, question, sided)
-
-    del state.open[question_id]
-    superseded = [*_supersede(desk, question)] if type(result) is ConsensusReached else []
-    state.due = next_deadline(state.open.values(), state.due)
+    del tally.open_questions[question_id]
+    superseded = list(_supersede_older(desk, question)) if type(result) is ConsensusReached else []
+    tally.due = earliest_deadline(tally.open_questions.values(), lower_bound=tally.due)
     return [*superseded, result]
 
 
-def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
-    """End the older questions about the same instrument. Their late results would replace a vote on newer data."""
-    state = desk.voting.consensus
-    name = decided.instrument
-    ended: dict[str, tuple[Vote, ...]] = {}
+def _emit_result_if_certain(
+    desk: Desk, question_id: str, question: OpenQuestion, *, is_overdue: bool
+) -> VoteResult | None:
+    """Emit and return a vote's result: what enough models agree on, else the fallback model's answer, else a failure.
 
-    # `due` is the earliest deadline of all, so it tells whether any open question is older.
-    if state.due < decided.deadline_at:
-        for key, question in [*state.open.items()]:
-            if question.instrument == name and question.deadline_at < decided.deadline_at:
-                ended[key] = _all_votes(state.open.pop(key), NOT_NEEDED)
+    Return None while answers that are still awaited could change the result.
+    """
+    settings = desk.book.consensus
+    cast_votes = cast_votes_on(question)
+    awaits_answers = not (is_overdue or all(question.votes.values()))
 
-    # An older question may also still wait for the screening model. Those are kept oldest first.
+    if _make_quorum(settings, cast_votes):
+        # Every answer may change a portfolio's weights, whereas an action has won once enough models agree.
+        if question.portfolio_instruments:
+            return None if awaits_answers else _emit_agreed_weights(desk, question_id, question, cast_votes)
+        if winning_votes := _winning_votes(settings, cast_votes):
+            return _emit_agreed_action(desk, question_id, question, winning_votes, is_fallback=False)
+
+    if fallback_vote := _deciding_fallback_vote(settings, question, cast_votes, is_overdue=is_overdue):
+        return _emit_agreed_action(desk, question_id, question, [fallback_vote], is_fallback=True)
+    return None if awaits_answers else _emit_failure(desk, question_id, question, cast_votes)
+
+
+def _supersede_older(desk: Desk, decided: OpenQuestion) -> Iterator[VoteResult]:
+    """End the older questions about a decided one's instrument, and yield their failures.
+
+    Their late results would otherwise replace a vote on newer data.
+    """
+    tally = desk.voting.tally
+    instrument_name = decided.instrument
+    votes_by_question: dict[str, tuple[Vote, ...]] = {}
+
+    # The timer is at the earliest deadline of all, so it tells whether any open question is older.
+    if tally.due < decided.deadline_at:
+        for question_id, question in list(tally.open_questions.items()):
+            if question.instrument == instrument_name and question.deadline_at < decided.deadline_at:
+                del tally.open_questions[question_id]
+                votes_by_question[question_id] = _all_votes(question, missing_reason=NOT_NEEDED)
+
+    # An older question may also still wait for the screening model, and so have no votes. Those are kept oldest first.
     screen = desk.voting.screen
-    asked_at = decided.deadline_at - desk.book.analysts.deadline_s * NS_PER_S
-    for request in [*takewhile(lambda each: each.observed_at < asked_at, screen.asked.values())]:
-        if request.instrument == name:
-            del screen.asked[request.question]
-            state.screening.pop(request.question, None)
-            screen.due = next_deadline(screen.asked.values(), screen.due)
-            ended[request.question] = ()
+    decided_asked_at = decided.deadline_at - desk.book.analysts.deadline_s * NS_PER_S
+    for question_id, unscreened in list(screen.unanswered.items()):
+        if unscreened.observed_at >= decided_asked_at:
+            break
+        if unscreened.instrument == instrument_name:
+            del screen.unanswered[question_id]
+            tally.screening_answers.pop(question_id, None)
+            screen.due = earliest_deadline(screen.unanswered.values(), lower_bound=screen.due)
+            votes_by_question[question_id] = ()
 
-    for key, votes in ended.items():
+    for question_id, votes in votes_by_question.items():
         yield desk.emit(
-            ConsensusFailed, name, desk.cause, instrument=name, question=key, reason="superseded", votes=votes
+            ConsensusFailed,
+            instrument_name,
+            desk.cause,
+            instrument=instrument_name,
+            question=question_id,
+            reason="superseded",
+            votes=votes,
         )
 
 
-def _agreeing(desk: Desk, sided: list[Vote]) -> list[Vote]:
-    """Return the votes for the action that has won, if any."""
+def _winning_votes(settings: ConsensusSettings, cast_votes: list[Vote]) -> list[Vote]:
+    """Return the votes for the action on which enough models agree, or an empty list if there is none."""
     for action in ACTIONS:
-        agreeing = [vote for vote in sided if vote.action == action]
-        if _are_enough(desk, agreeing):
-            return agreeing
+        votes_for_action = [vote for vote in cast_votes if vote.action == action]
+        if _make_quorum(settings, votes_for_action):
+            return votes_for_action
     return []
 
 
-def _fallback(desk: Desk, question: OpenQuestion, sided: list[Vote], *, time_is_up: bool) -> list[Vote]:
-    """Return the fallback model's vote if it took a side, and only the failures of others prevent a quorum."""
-    if question.round == "second":  # it would overrule those who have disagreed with it
-        return []
+def _deciding_fallback_vote(
+    settings: ConsensusSettings, question: OpenQuestion, cast_votes: list[Vote], *, is_overdue: bool
+) -> Vote | None:
+    """Return the fallback model's vote if it has cast one, and only the failures of others prevent a quorum."""
+    # After a second round, the fallback model would overrule those who have disagreed with it.
+    if not settings.fallback or question.round == "second":
+        return None
 
     # A model without a vote may still answer, or else it is down: it has failed, or missed the deadline.
-    missing = [vote for vote in _all_votes(question, SILENT) if vote.failure]
-    waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
-    down = [vote for vote in missing if vote not in waiting]
+    missing = [vote for vote in _all_votes(question, missing_reason=MISSED_DEADLINE) if vote.failure]
+    awaited = [] if is_overdue else [vote for vote in missing if question.votes[vote.model] is None]
+    down = [vote for vote in missing if vote not in awaited]
 
-    # The fallback is needed if those still awaited cannot make a quorum, but those that are down would have.
-    is_needed = not _are_enough(desk, sided + waiting) and _are_enough(desk, sided + down)
-    return [vote for vote in sided if is_needed and vote.model == desk.book.consensus.fallback]
-
-
-def _are_enough(desk: Desk, votes: Sequence[Vote]) -> bool:
-    """Return whether these votes win if they agree: by number, or by weight if votes are weighted."""
-    needed = desk.book.consensus.agree
-    if desk.book.consensus.weights != "accuracy":
-        return len(votes) >= needed
-
-    # The votes must weigh more than `needed` - 1/2 equal ones. Doubling both sides keeps that in integers.
-    weight = sum([vote.weight or 0 for vote in votes], INT_ZERO)
-    return len(votes) >= min(2, needed) and 2 * weight > (2 * needed - 1) * EQUAL
+    is_quorum_still_possible = _make_quorum(settings, cast_votes + awaited)
+    is_outage_to_blame = _make_quorum(settings, cast_votes + down)
+    if is_quorum_still_possible or not is_outage_to_blame:
+        return None
+    return next((vote for vote in cast_votes if vote.model == settings.fallback), None)
 
 
-def _failed(desk: Desk, question_id: str, question: OpenQuestion, sided: list[Vote]) -> Result:
-    """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
+def _make_quorum(settings: ConsensusSettings, votes: Sequence[Vote]) -> bool:
+    """Return whether these votes would win if they agreed: by their number, or by weight if votes are weighted."""
+    votes_needed = settings.agree
+    if settings.weights != "accuracy":
+        return len(votes) >= votes_needed
+
+    # Where several votes are needed, even the most accurate model cannot decide alone.
+    if len(votes) < min(2, votes_needed):
+        return False
+    # The votes must weigh more than `votes_needed` - 1/2 equal ones. Doubling both sides keeps that in integers.
+    total_weight = sum([vote.weight or 0 for vote in votes])
+    return 2 * total_weight > (2 * votes_needed - 1) * EQUAL_WEIGHT
+
+
+# Results
+
+
+def _emit_failure(desk: Desk, question_id: str, question: OpenQuestion, cast_votes: list[Vote]) -> ConsensusFailed:
+    """Emit that a vote has failed, and why: the models disagree, too many are down, or too many abstain."""
+    settings = desk.book.consensus
+    all_votes = _all_votes(question, missing_reason=MISSED_DEADLINE)
+    failed_votes = [vote for vote in all_votes if vote.failure]
+
     reason: Literal["disagreement", "no_quorum", "abstained"]
-    votes = _all_votes(question, SILENT)
-    if _are_enough(desk, sided):
+    if _make_quorum(settings, cast_votes):
         reason = "disagreement"
-    elif _are_enough(desk, sided + [vote for vote in votes if vote.failure]):
+    elif _make_quorum(settings, cast_votes + failed_votes):
         reason = "no_quorum"
     else:
         reason = "abstained"
 
-    key = question.instrument
-    failed = desk.emit(
-        ConsensusFailed, key, desk.cause, instrument=key, question=question_id, reason=reason, votes=votes
+    failure = desk.emit(
+        ConsensusFailed,
+        question.instrument,
+        desk.cause,
+        instrument=question.instrument,
+        question=question_id,
+        reason=reason,
+        votes=all_votes,
     )
     if reason == "disagreement":
-        _alert_of_disagreement(desk, key, votes)
-    return failed
+        _alert_of_disagreement(desk, question.instrument, all_votes)
+    return failure
 
 
-def _alert_of_disagreement(desk: Desk, key: str, votes: Sequence[Vote]) -> None:
+def _alert_of_disagreement(desk: Desk, instrument_name: str, votes: Sequence[Vote]) -> None:
     """Alert that the models disagree about an instrument, if the book wants that and the last alert is old enough."""
-    every_min = desk.book.consensus.disagreement_alert_min
-    alerted_at = desk.voting.consensus.alerted_at
-    if every_min is None or (key in alerted_at and desk.now - alerted_at[key] < every_min * NS_PER_MIN):
+    interval_min = desk.book.consensus.disagreement_alert_min
+    if interval_min is None:
         return
-    alerted_at[key] = desk.now
-    desk.alert("warning", f"{key}: the models disagree ({', '.join(map(_in_words, votes))})", key)
+    last_alert_at = desk.voting.tally.alerted_at.get(instrument_name)
+    if last_alert_at is not None and desk.now - last_alert_at < interval_min * NS_PER_MIN:
+        return
+
+    desk.voting.tally.alerted_at[instrument_name] = desk.now
+    summary = ", ".join(_describe_vote(vote) for vote in votes)
+    desk.alert("warning", f"{instrument_name}: the models disagree ({summary})", instrument_name)
 
 
-def _reached(
-    desk: Desk, question_id: str, question: OpenQuestion, agreeing: list[Vote], *, is_fallback: bool
-) -> Result:
+def _emit_agreed_action(
+    desk: Desk, question_id: str, question: OpenQuestion, winning_votes: list[Vote], *, is_fallback: bool
+) -> ConsensusReached:
     """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and take-profit."""
-    action = agreeing[0].action
-    weights = [vote.weight or 1 for vote in agreeing]
-    weighted = [vote.confidence * weight for vote, weight in zip(agreeing, weights, strict=True)]
+    action = winning_votes[0].action
+    weights = [vote.weight or 1 for vote in winning_votes]  # unweighted votes count equally
+    weighted_confidences = [vote.confidence * weight for vote, weight in zip(winning_votes, weights, strict=True)]
 
-    verdicts = [question.verdicts[vote.model] for vote in agreeing] if action != "HOLD" else []
-    sizes = [each.size_hint for each in verdicts if each.size_hint is not None]
-    stops = [each.stop_price for each in verdicts if each.stop_price is not None]
-    take_profits = [each.target_price for each in verdicts if each.target_price is not None]
+    # A HOLD opens nothing, so it has no size and no levels.
+    verdicts = [question.verdicts[vote.model] for vote in winning_votes] if action != "HOLD" else []
+    sizes = [verdict.size_hint for verdict in verdicts if verdict.size_hint is not None]
+    stops = [verdict.stop_price for verdict in verdicts if verdict.stop_price is not None]
+    take_profits = [verdict.target_price for verdict in verdicts if verdict.target_price is not None]
 
     # The most careful levels are those nearest to the price.
     if action == "BUY":
@@ -373,7 +466,8 @@ def _reached(
         stop = min(stops, default=None)
         take_profit = max(take_profits, default=None)
 
-    reached = ConsensusReached(
+    # The draft gets its id and its times when it is published.
+    draft = ConsensusReached(
         id="",
         key=question.instrument,
         occurred_at=0,
@@ -381,34 +475,39 @@ def _reached(
         instrument=question.instrument,
         question=question_id,
         action=action,
-        confidence=fsum(weighted) / sum(weights, INT_ZERO),
-        agree=len(agreeing),
+        confidence=fsum(weighted_confidences) / sum(weights),
+        agree=len(winning_votes),
         of=len(question.votes),
-        votes=_all_votes(question, NOT_NEEDED),
+        votes=_all_votes(question, missing_reason=NOT_NEEDED),
         fallback=is_fallback,
         size_hint=min(sizes, default=None),
         stop_price=stop,
         target_price=take_profit,
     )
-    if question.factor != 1.0:  # the levels are in prices from before a split
-        reached = with_levels(reached, question.factor)
-    return desk.publish(reached)
+    if question.split_factor != 1.0:  # the levels are in prices from before a split
+        draft = with_levels(draft, question.split_factor)
+    return desk.publish(draft)
 
 
-def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, sided: list[Vote]) -> Result:
-    """Emit the agreed weights. A position that the voters were not asked about keeps its own.
+def _emit_agreed_weights(
+    desk: Desk, question_id: str, question: OpenQuestion, cast_votes: list[Vote]
+) -> ConsensusReached:
+    """Emit the portfolio weights that the voters agree on. A position that they were not asked about keeps its own."""
+    majority = desk.book.consensus.agree
 
-    The last rebalance counts as done. Otherwise a vote for no change would undo it, and the next one would undo that.
-    """
-    present = expected_weights(desk)
-    agree = desk.book.consensus.agree
-    asked = {key: present.get(key, 0.0) for key in question.universe}
-    # `keeps` has the instruments on which a voter abstains. It counts as voting for their present weights.
-    answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in sided]
-    weights = present | agreed(asked, answers, agree)
+    # A running rebalance counts as done. Otherwise a vote for no change would undo it, and the next would undo that.
+    current_weights = expected_weights(desk)
+    weights_voted_on = {name: current_weights.get(name, 0.0) for name in question.portfolio_instruments}
 
-    # The result has the highest confidence that `agree` voters reach.
-    confidence = sorted(vote.confidence for vote in sided)[-agree]
+    # A voter abstains on the instruments in its `keeps`. That counts as a vote for their current weights.
+    answers = []
+    for vote in cast_votes:
+        unchanged = {name: weights_voted_on.get(name, 0.0) for name in vote.keeps}
+        answers.append((vote.weights or {}) | unchanged)
+    new_weights = current_weights | agreed_weights(weights_voted_on, answers, majority)
+
+    # The result has the highest confidence that a majority reaches.
+    confidence = sorted(vote.confidence for vote in cast_votes)[-majority]
     return desk.emit(
         ConsensusReached,
         PORTFOLIO,
@@ -417,25 +516,26 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
         question=question_id,
         action="HOLD",
         confidence=confidence,
-        agree=len(sided),
+        agree=len(cast_votes),
         of=len(question.votes),
-        votes=_all_votes(question, SILENT),
-        weights={key: weight for key, weight in sorted(weights.items()) if weight},
+        votes=_all_votes(question, missing_reason=MISSED_DEADLINE),
+        weights={name: weight for name, weight in sorted(new_weights.items()) if weight != 0.0},
     )
 
 
-def _in_words(vote: Vote) -> str:
+def _describe_vote(vote: Vote) -> str:
     """Describe a vote without quoting text from the model."""
     if not takes_side(vote):
         return f"{vote.model} none"
     return f"{vote.model} {vote.action} {vote.confidence:.2f}"
 
 
-def _all_votes(question: OpenQuestion, missing: str) -> tuple[Vote, ...]:
-    """Return the votes in the order in which the models were asked. `missing` is the failure of a silent model."""
-    return tuple([vote or _no_vote(question, model, missing) for model, vote in question.votes.items()])
+def _all_votes(question: OpenQuestion, missing_reason: str) -> tuple[Vote, ...]:
+    """Return a vote for each model, in the order asked. One that has not answered has failed for `missing_reason`."""
+    return tuple([vote or _failed_vote(question, model, missing_reason) for model, vote in question.votes.items()])
 
 
-def _no_vote(question: OpenQuestion, model: str, failure: str, verdict: str = "") -> Vote:
-    weight = question.weights.get(model)
-    return Vote(model=model, action="HOLD", confidence=0.0, verdict=verdict, failure=failure, weight=weight)
+def _failed_vote(question: OpenQuestion, model: str, failure: str, verdict_id: str = "") -> Vote:
+    """Return the record of a model that has no vote on a question, with the reason."""
+    weight = question.vote_weights.get(model)
+    return Vote(model=model, action="HOLD", confidence=0.0, verdict=verdict_id, failure=failure, weight=weight)

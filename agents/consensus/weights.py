@@ -11,45 +11,57 @@ from math import fsum
 from quorum.ledger.position import without_increase
 
 Weights = Mapping[str, float]
-_ALL = 1.0 + 1e-12
-"""All of equity, with room for rounding. An answer that keeps some positions may add up to more."""
+_FULLY_INVESTED = 1.0 + 1e-12
+"""This is all of equity, with room for rounding. An answer that keeps some positions may add up to more."""
 
 
-def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float]:
+def feasible_weights(proposed: Weights, is_shortable: Mapping[str, bool]) -> dict[str, float]:
     """Return a model's proposed weights without leverage, forbidden shorts, zero weights and unknown instruments.
 
-    `shortable` says for each known instrument whether it may be shorted.
+    `is_shortable` has every instrument that the model was asked about.
     """
-    known = {key: weight for key, weight in sorted(weights.items()) if key in shortable}
-    kept = {key: weight for key, weight in known.items() if weight > 0.0 or (weight and shortable[key])}
-    gross = max(_gross_weight(kept), 1.0)
-    return {key: weight / gross for key, weight in kept.items()}
+    allowed = {}
+    for name, weight in sorted(proposed.items()):
+        if name not in is_shortable:
+            continue
+        if weight > 0.0 or (weight < 0.0 and is_shortable[name]):
+            allowed[name] = weight
+
+    leverage = max(_gross_weight(allowed), 1.0)
+    return {name: weight / leverage for name, weight in allowed.items()}
 
 
-def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
-    """Return new portfolio weights, each moved from `present` only as far as at least `agree` models want to move it.
+def agreed_weights(current: Weights, answers: Sequence[Weights], majority: int) -> dict[str, float]:
+    """Return new portfolio weights, each moved from `current` only as far as `majority` voters want to move it.
 
-    `agree` must be more than half of the number of answers, and at most that number.
+    `majority` must be more than half of the number of answers, and at most that number.
     """
-    wanted = {key: _agreed_weight(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
-    max_gross = min(_agreed_weight(_gross_weight(present), list(map(_gross_weight, answers)), agree), _ALL)
+    wanted = {}
+    for name, weight in current.items():
+        proposals = [answer.get(name, 0.0) for answer in answers]
+        wanted[name] = _moved_by_majority(weight, proposals, majority)
 
-    # The reductions are made in full. The increases share the headroom that is left.
-    reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}
+    # Different majorities back different increases, so together they can exceed what any voter would invest. The gross
+    # exposure is therefore voted on in the same way.
+    proposed_gross = [_gross_weight(answer) for answer in answers]
+    max_gross = min(_moved_by_majority(_gross_weight(current), proposed_gross, majority), _FULLY_INVESTED)
+
+    # The reductions are made in full. The increases share the headroom that is left, pro rata.
+    reduced = {name: without_increase(weight, wanted[name]) for name, weight in current.items()}
     headroom = max(max_gross - _gross_weight(reduced), 0.0)
-    needed = _gross_weight(wanted) - _gross_weight(reduced)
-    if needed <= headroom:
+    total_increase = _gross_weight(wanted) - _gross_weight(reduced)
+    if total_increase <= headroom:
         return wanted
+    granted_share = headroom / total_increase
+    return {name: weight + (wanted[name] - weight) * granted_share for name, weight in reduced.items()}
 
-    # Different majorities back different increases, so together they can exceed what any voter would invest.
-    return {key: weight + (wanted[key] - weight) * (headroom / needed) for key, weight in reduced.items()}
 
-
-def _agreed_weight(now: float, weights: Sequence[float], agree: int) -> float:
-    """Return the weight `now`, raised or lowered as far as at least `agree` of the voters' `weights` go."""
-    # `agree` voters want at least `ranked[-agree]`, and `agree` voters want at most `ranked[agree - 1]`.
-    ranked = sorted(weights)
-    return min(max(now, ranked[-agree]), ranked[agree - 1])
+def _moved_by_majority(current: float, proposals: Sequence[float], majority: int) -> float:
+    """Return a weight that is raised or lowered from `current` as far as at least `majority` of the proposals go."""
+    ascending = sorted(proposals)
+    floor = ascending[-majority]  # a majority wants at least this
+    ceiling = ascending[majority - 1]  # a majority wants at most this
+    return min(max(current, floor), ceiling)
 
 
 def _gross_weight(weights: Weights) -> float:

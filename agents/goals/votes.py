@@ -122,7 +122,7 @@ def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
 
     # There is a vote to wait for only if its question is open, or is asked as soon as the last bar arrives.
     lead = instrument.primary
-    if lead.name not in schedule.awaited and not _has_open_question(desk, lead):
+    if lead.name not in schedule.awaiting_price and not _has_open_question(desk, lead):
         return 0
 
     # The question was asked at its scheduled time, or on news since the last bar or interval began.
@@ -137,9 +137,9 @@ def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
 def _has_open_question(desk: Desk, lead: InstrumentState) -> bool:
     """Return whether a question about an instrument is with the voters, the screening model or the document search."""
     state = desk.voting
-    searched = (each.draft for each in state.documents.open.values())
+    searched = (each.draft for each in state.documents.searches.values())
     questions = chain[OpenQuestion | QuestionAsked](
-        state.consensus.open.values(), state.screen.asked.values(), searched
+        state.tally.open_questions.values(), state.screen.unanswered.values(), searched
     )
     return any(each.instrument == lead.name for each in questions)
 

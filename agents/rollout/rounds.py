@@ -7,145 +7,185 @@ same price move, so together they count as one outcome. Asking more often theref
 from collections.abc import Iterator
 
 from quorum.agents.desk import Desk
-from quorum.agents.rollout import stages
-from quorum.agents.rollout.stages import NEXT, incumbent_of, objection_to, reset_due
-from quorum.agents.state.consensus import Prediction, Predictions
-from quorum.agents.state.rollout import Round, Trial, TrialQuestion
-from quorum.agents.state.track_record import TrackRecord, TrialOutcome, accuracy_of, deterioration, silence
+from quorum.agents.rollout.trials import NEXT_STAGE, change_stage, incumbent_of, promotion_objection, reset_timer
+from quorum.agents.state.consensus import Call, InstrumentCalls
+from quorum.agents.state.rollout import RolloutState, Round, Trial, TrialQuestion
+from quorum.agents.state.track_record import (
+    TrackRecord,
+    TrialOutcome,
+    describe_accuracy,
+    why_deteriorated,
+    why_unreliable,
+)
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.parts import SIDES
-from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Stage
+from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 
 
-def add_question(desk: Desk, event: QuestionAsked) -> None:
-    """Register a question for scoring, for each model on trial that is asked."""
-    for model in event.models:
-        if model in desk.rollout.trials:
-            _add_question(desk, event, model)
-
-
-def _add_question(desk: Desk, event: QuestionAsked, model: str) -> None:
-    """Open a candidate's round, or add a question to one that has just begun."""
-    trial = desk.rollout.trials[model]
-    now = event.observed_at
-    instrument = desk.instruments[event.instrument]
-
-    # A round that begins less than a horizon after the last one counts as only that share of an outcome.
-    if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-        horizon_min = max(desk.book.strategy.bias_ttl_min, desk.bar_s // 60)  # no shorter move can be seen
-        weight = min(1.0, instrument.clock.age(trial.asked_at, now) / (horizon_min * NS_PER_MIN))
-        trial.asked_at = now
-        trial.rounds.append(Round(incumbent=incumbent_of(desk, model), deadline_at=event.deadline_at, weight=weight))
-
-    last = trial.rounds[-1]
-    last.questions[event.question] = TrialQuestion(event.instrument, event.deadline_at)
-    last.due = max(last.due, event.deadline_at)
-    reset_due(desk)
-
-
-def record_verdict(desk: Desk, event: VerdictGiven) -> None:
-    """Record the first timely answer of a model on trial, or of the model that it would replace.
-
-    Call this once the answer is recorded as a call.
-    """
-    for name, round_, question in _places_of(desk, event.question):
-        is_rival = event.model in (name, round_.incumbent)
-        if not is_rival or event.observed_at > question.deadline_at or event.model in question.sides:
+def add_question(desk: Desk, asked: QuestionAsked) -> None:
+    """Add a question to the current scoring round of each model on trial that it is put to."""
+    for model in asked.models:
+        trial = desk.rollout.trials.get(model)
+        if trial is None:
             continue
 
-        action, _ = desk.voting.consensus.counted(event, desk.book)
-        question.sides[event.model] = SIDES[action]
-        # The round waits for the outcome of a BUY or a SELL. An answer that was used again has no new call.
-        calls = desk.voting.outcomes.of.get(question.instrument, Predictions()).open
-        if action != "HOLD" and calls and calls[-1].id == event.id:
-            question.running[event.id] = event.model
-        reset_due(desk)
+        # Questions that are open at the same time form one round.
+        if not trial.open_rounds or asked.observed_at >= trial.open_rounds[-1].first_deadline_at:
+            _open_round(desk, model, trial, asked)
+        current_round = trial.open_rounds[-1]
+        current_round.questions[asked.question] = TrialQuestion(asked.instrument, asked.deadline_at)
+        current_round.last_deadline_at = max(current_round.last_deadline_at, asked.deadline_at)
+        reset_timer(desk.rollout)
 
 
-def record_outcome(desk: Desk, call: Prediction) -> None:
-    """Record how the price has moved over a call. One that was superseded counts as a HOLD."""
-    for _, _, question in _places_of(desk, call.question):
-        if model := question.running.pop(call.id, None):
-            move = call.return_pct if call.is_scored else 0.0
-            question.moves[model] = (move > 0.0) - (move < 0.0)
-            reset_due(desk)
+def _open_round(desk: Desk, candidate: str, trial: Trial, first_question: QuestionAsked) -> None:
+    """Begin a new round of questions on which a model on trial is scored."""
+    now = first_question.observed_at
+    clock = desk.instruments[first_question.instrument].clock
+
+    # A round that begins less than a horizon after the last one sees much the same price move. So it counts as only
+    # that share of an outcome.
+    horizon_min = max(desk.book.strategy.bias_ttl_min, desk.bar_s // 60)  # no move shorter than a bar can be seen
+    since_last_round_ns = clock.age(trial.last_round_at, now)
+    weight = min(1.0, since_last_round_ns / (horizon_min * NS_PER_MIN))
+
+    trial.last_round_at = now
+    incumbent = incumbent_of(desk, candidate)
+    trial.open_rounds.append(Round(incumbent=incumbent, first_deadline_at=first_question.deadline_at, weight=weight))
 
 
-def _places_of(desk: Desk, question_id: str) -> Iterator[tuple[str, Round, TrialQuestion]]:
+def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
+    """Record the first timely answer of a model on trial, or of the model that it would replace.
+
+    The verdict must already have been recorded as a call.
+    """
+    for candidate, open_round, question in _rounds_with_question(desk.rollout, verdict.question):
+        is_compared = verdict.model in (candidate, open_round.incumbent)
+        is_late = verdict.observed_at > question.deadline_at
+        has_answered_before = verdict.model in question.sides
+        if not is_compared or is_late or has_answered_before:
+            continue
+
+        action, _ = desk.voting.tally.effective_answer(verdict, desk.book.consensus)
+        question.sides[verdict.model] = SIDES[action]
+
+        # The round waits for the outcome of a BUY or a SELL. A reused answer has made no new call, so none will come.
+        open_calls = desk.voting.outcomes.calls.get(question.instrument, InstrumentCalls()).open
+        has_made_call = bool(open_calls) and open_calls[-1].id == verdict.id
+        if action != "HOLD" and has_made_call:
+            question.unscored_calls[verdict.id] = verdict.model
+        reset_timer(desk.rollout)
+
+
+def record_outcome(rollout: RolloutState, call: Call) -> None:
+    """Record the direction of the price over a finished call, in each round of a trial that waits for it."""
+    for _, _, question in _rounds_with_question(rollout, call.question):
+        model = question.unscored_calls.pop(call.id, None)
+        if not model:
+            continue
+
+        # A call that was superseded before its start has no score. Like a HOLD, it is neither right nor wrong.
+        return_pct = call.return_pct if call.is_scored else 0.0
+        question.moves[model] = (return_pct > 0.0) - (return_pct < 0.0)  # 1 for up, -1 for down
+        reset_timer(rollout)
+
+
+def _rounds_with_question(rollout: RolloutState, question_id: str) -> Iterator[tuple[str, Round, TrialQuestion]]:
     """Yield each model on trial that was asked a question, with the round and its record of the question."""
-    for name, trial in desk.rollout.trials.items():
-        for round_ in trial.rounds:
-            if question_id in round_.questions:
-                yield name, round_, round_.questions[question_id]
+    for candidate, trial in rollout.trials.items():
+        for open_round in trial.open_rounds:
+            if question_id in open_round.questions:
+                yield candidate, open_round, open_round.questions[question_id]
 
 
 def on_timer(desk: Desk) -> Iterator[ModelStageChanged]:
-    """Close the rounds whose calls all have their outcomes, and yield the changes of stage that follow."""
+    """Score the trial models' rounds whose calls all have outcomes, and yield the promotions and demotions."""
     if not desk.rollout.trials:
         return
-    for name, trial in desk.rollout.trials.items():
-        while trial.rounds and trial.rounds[0].closes_at <= desk.now:
-            yield from _close(desk, name, trial, trial.rounds.pop(0))
-    reset_due(desk)
+    for candidate, trial in desk.rollout.trials.items():
+        while trial.open_rounds and trial.open_rounds[0].closes_at <= desk.now:
+            yield from _close_round(desk, candidate, trial, trial.open_rounds.pop(0))
+    reset_timer(desk.rollout)
 
 
-def _close(desk: Desk, name: str, trial: Trial, ended: Round) -> Iterator[ModelStageChanged]:
-    """Add a round to a candidate's track record, and then demote, stop or promote it if the record calls for that."""
+def _close_round(desk: Desk, candidate: str, trial: Trial, finished: Round) -> Iterator[ModelStageChanged]:
+    """Add a round to a trial model's track record, emit its score, and yield the change of stage that it earns."""
     record = trial.record
-    questions = ended.questions.values()
+    questions = finished.questions.values()
 
     # If the incumbent has not answered either, the miss is excused as an outage.
-    has_answered = all(name in each.sides for each in questions)
-    if has_answered or all(ended.incumbent in each.sides for each in questions):
-        record.attend(has_answered=has_answered)
+    has_answered = all(candidate in question.sides for question in questions)
+    has_incumbent_answered = all(finished.incumbent in question.sides for question in questions)
+    if has_answered or has_incumbent_answered:
+        record.record_attendance(has_answered=has_answered)
 
     # A round against an earlier incumbent counts for the accuracy, but not for the comparison.
-    results = [_outcome(each, name, ended.incumbent) for each in questions]
-    added = record.add(results, ended.weight)
-    if ended.incumbent == incumbent_of(desk, name):
-        record.compare(results, ended.weight)
-        trial.in_stage += added
+    results = [_question_result(question, candidate, finished.incumbent) for question in questions]
+    new_outcomes = record.add(results, finished.weight)
+    if finished.incumbent == incumbent_of(desk, candidate):
+        record.compare_with_incumbent(results, finished.weight)
+        trial.outcomes_in_stage += new_outcomes
 
     performance = record.performance()
-    objection = objection_to(desk, name)
+    objection = promotion_objection(desk, candidate)
     desk.emit(
         CandidateScored,
         desk.book.name,
         desk.cause,
-        model=name,
-        incumbent=ended.incumbent,
+        model=candidate,
+        incumbent=finished.incumbent,
         stage=trial.stage,
         performance=performance,
         objection=objection,
     )
+    yield from _review_stage(desk, candidate, trial, performance, is_promotable=not objection)
 
+
+def _review_stage(
+    desk: Desk, candidate: str, trial: Trial, performance: Performance, *, is_promotable: bool
+) -> Iterator[ModelStageChanged]:
+    """Demote, stop or promote a model on trial if its track record calls for that, and yield the change."""
     settings = desk.book.rollout
-    # A voting model that gets worse or falls silent loses its vote. Any that is clearly too inaccurate is stopped.
-    if trial.stage in VOTING and (worse := deterioration(record, settings)):
-        yield from _demote(desk, name, "shadow", worse)
-        trial.record = TrackRecord()  # its good past says nothing about what it has become
-    elif trial.stage in VOTING and (silent := silence(record)):
-        yield from _demote(desk, name, "shadow", silent)
-    elif performance.high < settings.min_accuracy:
-        reason = f"{accuracy_of(performance)} is clearly below {settings.min_accuracy:.1%}"
-        yield from _demote(desk, name, "stopped", reason)
-        trial.rounds.clear()
-    elif not objection and settings.auto_promote and not trial.is_held_back:
-        yield stages.move(desk, name, NEXT[trial.stage], f"{accuracy_of(performance)} allows it")
-    elif not objection and not trial.is_announced:
-        trial.is_announced = True
-        text = f"{name} may be promoted; see `quorum models list --candidates {desk.book.name}`"
-        desk.alert("info", text)
+
+    # A model that gets worse or falls silent loses its vote. In the stage `shadow`, it is still asked and scored.
+    if trial.stage in VOTING:
+        if reason := why_deteriorated(trial.record, settings.max_drawdown):
+            yield from _demote(desk, candidate, "shadow", reason)
+            trial.record = TrackRecord()  # its good past says nothing about what it has become
+            return
+        if reason := why_unreliable(trial.record):
+            yield from _demote(desk, candidate, "shadow", reason)
+            return
+
+    # The trial ends if even the upper end of the accuracy's confidence interval is too low.
+    if performance.high < settings.min_accuracy:
+        reason = f"{describe_accuracy(performance)} is clearly below {settings.min_accuracy:.1%}"
+        yield from _demote(desk, candidate, "stopped", reason)
+        trial.open_rounds.clear()
+        return
+
+    if not is_promotable:
+        return
+    if settings.auto_promote and not trial.is_demoted_by_operator:
+        yield change_stage(desk, candidate, NEXT_STAGE[trial.stage], f"{describe_accuracy(performance)} allows it")
+    elif not trial.is_announced_promotable:
+        trial.is_announced_promotable = True
+        desk.alert("info", f"{candidate} may be promoted; see `quorum models list --candidates {desk.book.name}`")
 
 
-def _outcome(question: TrialQuestion, name: str, incumbent: str) -> TrialOutcome:
-    """Return the result of a question. An answer that is missing counts as HOLD."""
-    incumbent_gain = question.sides.get(incumbent, 0) * question.moves.get(incumbent, 0)
-    return TrialOutcome(question.instrument, question.sides.get(name, 0), question.moves.get(name, 0), incumbent_gain)
+def _question_result(question: TrialQuestion, candidate: str, incumbent: str) -> TrialOutcome:
+    """Return how a model on trial and its incumbent did on one question. A missing answer counts as HOLD."""
+    return TrialOutcome(
+        instrument=question.instrument,
+        side=question.sides.get(candidate, 0),
+        move=question.moves.get(candidate, 0),
+        incumbent_score=question.sides.get(incumbent, 0) * question.moves.get(incumbent, 0),
+    )
 
 
-def _demote(desk: Desk, name: str, stage: Stage, reason: str) -> Iterator[ModelStageChanged]:
-    yield stages.move(desk, name, stage, reason)
-    fate = "is no longer asked" if stage == "stopped" else "has lost its vote"
-    desk.alert("warning", f"{name} {fate}: {reason}")
+def _demote(desk: Desk, candidate: str, stage: Stage, reason: str) -> Iterator[ModelStageChanged]:
+    """Move a model on trial to a lower stage, yield that change, and then alert the operators."""
+    yield change_stage(desk, candidate, stage, reason)
+    consequence = "is no longer asked" if stage == "stopped" else "has lost its vote"
+    desk.alert("warning", f"{candidate} {consequence}: {reason}")

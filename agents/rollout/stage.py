@@ -6,6 +6,6 @@ Emits:     `CandidateScored` and `ModelStageChanged`.
 """
 
 from quorum.agents.rollout.rounds import on_timer
-from quorum.agents.rollout.stages import on_event, on_settings
+from quorum.agents.rollout.trials import on_event, on_settings
 
 __all__ = ["on_event", "on_settings", "on_timer"]

@@ -6,17 +6,16 @@ stated. See docs/voting.md.
 """
 
 from collections.abc import Mapping, Sequence
+from math import prod
 
 import msgspec
 
 from quorum.schemas.events.accounting import OutcomeMeasured
 
 BINS = 10
-"""Number of bins of stated confidence, all of equal width. The last one includes 1."""
-EQUAL = 1000
-"""Weight of a vote if all votes weigh the same."""
-INT_ZERO = 0
-"""Start value of sums that must be whole numbers."""
+"""The number of bins of stated confidence, all of equal width. The last one includes 1."""
+EQUAL_WEIGHT = 1000
+"""The weight of a vote if all votes weigh the same."""
 
 
 def bin_of(confidence: float) -> int:
@@ -29,51 +28,68 @@ class Accuracy(msgspec.Struct):
 
     outcomes: list[int] = msgspec.field(default_factory=lambda: [0] * BINS)
     hits: list[int] = msgspec.field(default_factory=lambda: [0] * BINS)
-    """Outcomes in which the price moved as predicted."""
+    """These are the outcomes in which the price moved as predicted."""
 
-    def add(self, measured: OutcomeMeasured, *, was_correct: bool | None = None) -> None:
-        """Count a scored verdict in the bin of its confidence. `was_correct` is the outcome that this one revises."""
-        k = bin_of(measured.confidence)
-        # A revision adds no outcome, and takes back the hit of the one that it replaces.
-        self.outcomes[k] += was_correct is None
-        self.hits[k] += measured.correct - bool(was_correct)
+    def add(self, outcome: OutcomeMeasured, *, was_correct: bool | None = None) -> None:
+        """Count a scored call in the bin of its confidence.
+
+        If `outcome` revises an earlier score of the same call, `was_correct` is what that one said.
+        """
+        confidence_bin = bin_of(outcome.confidence)
+        is_revision = was_correct is not None
+        if not is_revision:
+            self.outcomes[confidence_bin] += 1
+        if was_correct:
+            self.hits[confidence_bin] -= 1
+        if outcome.correct:
+            self.hits[confidence_bin] += 1
 
 
 NO_OUTCOMES = Accuracy()
 
 
-def weights_of(models: Sequence[str], known: Mapping[str, Accuracy], prior: int) -> dict[str, int]:
-    """Return the weight of each model's vote, in thousandths of an equal vote. They add up to one equal vote per model.
+def vote_weights(models: Sequence[str], accuracies: Mapping[str, Accuracy], prior_outcomes: int) -> dict[str, int]:
+    """Return the weight of each model's vote, in proportion to its hit rate. The mean weight is `EQUAL_WEIGHT`.
 
-    Each model gets one thousandth, and a share of the rest in proportion to (hits + prior/2) / (outcomes + prior).
-    Thousandths that are left over after rounding go to the largest fractions, and among equal ones to the model named
-    first.
+    A short record proves little, so each model is credited with `prior_outcomes` more outcomes, half of them hits.
     """
-    records = [known.get(model, NO_OUTCOMES) for model in models]
-    # The hit rates are put over a common denominator, so that all arithmetic is exact.
-    denominators = [2 * (sum(one.outcomes, INT_ZERO) + prior) for one in records]
-    common = 1
-    for part in denominators:
-        common *= part
-    shares = [
-        (2 * sum(one.hits, INT_ZERO) + prior) * common // part for one, part in zip(records, denominators, strict=True)
+    records = [accuracies.get(model, NO_OUTCOMES) for model in models]
+
+    # A hit rate is (hits + prior / 2) / (outcomes + prior). Over a common denominator, the rates are exact integers.
+    numerators = [2 * sum(record.hits) + prior_outcomes for record in records]
+    denominators = [2 * (sum(record.outcomes) + prior_outcomes) for record in records]
+    common_denominator = prod(denominators)
+    scaled_hit_rates = [
+        numerator * common_denominator // denominator
+        for numerator, denominator in zip(numerators, denominators, strict=True)
     ]
-    rest = (EQUAL - 1) * len(models)
-    total = sum(shares, INT_ZERO)
-    whole = [rest * share // total for share in shares]
-    by_fraction = sorted(range(len(models)), key=lambda i: (-(rest * shares[i] % total), i))
-    for i in by_fraction[: rest - sum(whole, INT_ZERO)]:
-        whole[i] += 1
-    return {model: 1 + part for model, part in zip(models, whole, strict=True)}
+
+    # Each model gets 1 for certain, so that no vote weighs nothing.
+    extra_weights = _apportion((EQUAL_WEIGHT - 1) * len(models), scaled_hit_rates)
+    return {model: 1 + extra for model, extra in zip(models, extra_weights, strict=True)}
 
 
-def calibrated(confidence: float, known: Accuracy, prior: int) -> float:
+def _apportion(units: int, proportions: Sequence[int]) -> list[int]:
+    """Divide whole `units` in the given proportions, by the largest remainder method. In a tie, the first one wins."""
+    total = sum(proportions)
+    allotted = [units * proportion // total for proportion in proportions]
+    remainders = [units * proportion % total for proportion in proportions]
+
+    units_left = units - sum(allotted)
+    by_largest_remainder = sorted(range(len(proportions)), key=lambda index: -remainders[index])
+    for index in by_largest_remainder[:units_left]:
+        allotted[index] += 1
+    return allotted
+
+
+def calibrated(confidence: float, accuracy: Accuracy, prior_outcomes: int) -> float:
     """Return a model's stated confidence, adjusted towards its actual hit rate at that level of confidence.
 
-    The result is (hits + prior * confidence) / (outcomes + prior), with the counts of that confidence's bin in `known`.
-    `prior` is the number of outcomes that the stated confidence counts as.
+    The stated confidence weighs as much as `prior_outcomes` measured outcomes.
     """
-    k = bin_of(confidence)
-    if not known.outcomes[k]:
+    confidence_bin = bin_of(confidence)
+    outcomes = accuracy.outcomes[confidence_bin]
+    if not outcomes:
         return confidence
-    return (known.hits[k] + prior * confidence) / (known.outcomes[k] + prior)
+    hits = accuracy.hits[confidence_bin]
+    return (hits + prior_outcomes * confidence) / (outcomes + prior_outcomes)

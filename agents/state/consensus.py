@@ -1,8 +1,8 @@
-"""What is known of the questions to the voters, their answers, and how these turned out."""
+"""The state of the voting: the questions to the voters, their answers, and the calls that wait to be scored."""
 
 from collections.abc import Iterable
 from math import inf
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 from msgspec import field
@@ -12,6 +12,7 @@ from quorum.agents.state.scorecards import Scorecards
 from quorum.agents.state.snapshot import NEVER, Timed
 from quorum.market.bars import Candle
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.events.accounting import DayOpen
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
@@ -25,34 +26,44 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.fields import Regime
 
-MARKET = ""
-"""The `model` of a prediction that only measures how the price moves after a question."""
+NO_MODEL = ""
+"""The `model` of a baseline call, which belongs to no voter and only measures how the price moves after a question."""
 
 
 class QuestionSchedule(msgspec.Struct):
-    """When the models are next asked about the instruments that share one trading calendar."""
+    """When the models are asked about the instruments that share one trading calendar."""
 
     next_at: int
     last_at: int = 0
-    awaited: list[str] = []
-    """Instruments whose question waits for the bar that has just ended."""
+    awaiting_price: list[str] = field(default_factory=list, name="awaited")
+    """The question that fell due at `last_at` still waits for a late bar or a dead feed of these instruments."""
+
+
+class ShownPrice(NamedTuple):
+    """An instrument's price as a question has shown it."""
+
+    observed_at: int
+    price: float
+
+
+NEVER_SHOWN = ShownPrice(0, 0.0)
 
 
 class QuestionsState(Timed, kw_only=True):
-    """The schedule of questions to the models. `due` is when to ask next, or to check again for a late bar."""
+    """The schedule of questions to the models. Its timer is set for the next question, or look for a late bar."""
 
-    asked: dict[str, tuple[int, float]] = {}
-    """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
+    last_shown: dict[str, ShownPrice] = field(default_factory=dict, name="asked")
+    """By instrument, this has the price in its last question. Only newer data leads to a new question."""
     news_asked_at: dict[str, int] = {}
-    """Time of the last question on news, by instrument."""
+    """By instrument, this has the time of the last question on news."""
     signals_asked_for: dict[str, str] = {}
-    """With `analysts.when: entry`: the rule's signal at the last question, by instrument."""
+    """With `analysts.when: entry`, this has the id of the strategy's signal at each instrument's last question."""
     schedules: dict[str, QuestionSchedule] = {}
-    """By the calendar's name."""
-    answerable_until: int = 0
-    """Deadline of the last question about the portfolio."""
-    votes: dict[str, list[VotePart]] = {}
-    """The earlier votes that questions show, newest first, by `MODEL INSTRUMENT`."""
+    """The key is the calendar's name."""
+    portfolio_deadline_at: int = field(default=0, name="answerable_until")
+    """The last question about the portfolio can be answered until then."""
+    past_votes: dict[str, list[VotePart]] = field(default_factory=dict, name="votes")
+    """Questions show these earlier votes, newest first. The key is `MODEL INSTRUMENT`."""
 
 
 class RecentCandles(msgspec.Struct):
@@ -63,36 +74,33 @@ class RecentCandles(msgspec.Struct):
 
 
 class DocumentSearch(msgspec.Struct):
-    """A question to the models that waits for a document search.
-
-    `found` is None for each instrument still without results.
-    """
+    """A question to the models that waits for a document search."""
 
     draft: QuestionAsked
-    until: int
-    found: dict[str, tuple[Passage, ...] | None]
+    timeout_at: int = field(name="until")
+    passages: dict[str, tuple[Passage, ...] | None] = field(name="found")
+    """By instrument, this has the search's results, or None until they arrive."""
 
 
 class DocumentsState(Timed, kw_only=True):
-    """The pending document searches, by the id of their question. `due` is when the first of them times out."""
+    """The pending document searches, by the id of their question. Its timer is set for the first timeout."""
 
-    open: dict[str, DocumentSearch] = {}
+    searches: dict[str, DocumentSearch] = field(default_factory=dict, name="open")
     alerted_at: int = 0
 
-    def reset_due(self) -> None:
-        """Set `due` to the earliest timeout of the pending document searches, or to `NEVER` if there are none."""
-        self.due = min([each.until for each in self.open.values()], default=NEVER)
+    def reset_timer(self) -> None:
+        """Set the timer to the earliest timeout of the pending document searches, or to `NEVER` if there are none."""
+        self.due = min([search.timeout_at for search in self.searches.values()], default=NEVER)
 
 
 class ScreenState(Timed, kw_only=True):
-    """The questions that wait for the cheap screening model. `due` is the earliest of their deadlines."""
+    """The questions that wait for the cheap screening model, by id. Its timer is set for the earliest deadline."""
 
-    asked: dict[str, QuestionAsked] = {}
-    """Questions that the screening model has not answered yet, by question id."""
+    unanswered: dict[str, QuestionAsked] = field(default_factory=dict, name="asked")
 
 
 class FirstRounds(Timed, kw_only=True):
-    """The questions that may get a second round, by id. `due` is when the next first round ends."""
+    """The questions that may get a second round, by id. Its timer is set for the end of the next first round."""
 
     asked: dict[str, QuestionAsked] = {}
 
@@ -103,48 +111,50 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
     instrument: str
     deadline_at: int
     votes: dict[str, Vote | None]
-    """By model, in the order in which they were asked. None until the model answers."""
+    """The key is the model, in the order in which they were asked. A vote is None until its model answers."""
     verdicts: dict[str, VerdictGiven]
-    weights: dict[str, int] = {}
-    """Weight of each model's vote when the question was asked; empty if all votes weigh the same."""
+    vote_weights: dict[str, int] = field(default_factory=dict, name="weights")
+    """Each model's vote had this weight when the question was asked. It is empty if all votes weigh the same."""
     price: float = 0.0
-    """Price of the instrument, as shown in the question."""
+    """The question has shown this price of the instrument, and this ATR."""
     atr: float = 0.0
-    factor: float = 1.0
-    """What splits since then have multiplied prices by."""
-    universe: dict[str, bool] = {}
-    """The instruments of a question about the portfolio, and whether each may be short."""
+    split_factor: float = field(default=1.0, name="factor")
+    """Splits since the question have multiplied prices by this."""
+    portfolio_instruments: dict[str, bool] = field(default_factory=dict, name="universe")
+    """A question about the portfolio covers these instruments. The value says whether one may be shorted."""
     round: Literal["only", "first", "second"] = "only"
     """A first round decides nothing. If no second follows, it becomes the only one."""
 
 
-class ConsensusState(Timed, kw_only=True):
-    """Open questions by id, in the order in which they were asked."""
+class TallyState(Timed, kw_only=True):
+    """The questions whose votes are being counted. Its timer is set for the earliest deadline."""
 
-    open: dict[str, OpenQuestion] = {}
-    answered: dict[str, None] = {}
-    """The open questions that have got an answer in this moment, and still lack others."""
+    open_questions: dict[str, OpenQuestion] = field(default_factory=dict, name="open")
+    """The key is the question's id, in the order in which they were asked."""
+    newly_answered: dict[str, None] = field(default_factory=dict, name="answered")
+    """These open questions have got an answer in this moment, and still lack others."""
     accuracy: dict[str, Accuracy] = field(default_factory=dict)
-    """Measured accuracy by model, if votes depend on it."""
-    screening: dict[str, VerdictGiven | VerdictFailed | None] = field(default_factory=dict)
-    """Questions that only the screening model has been asked, if it also votes, with its answer or None."""
+    """By model, this has the measured accuracy, if votes depend on it."""
+    screening_answers: dict[str, VerdictGiven | VerdictFailed | None] = field(default_factory=dict, name="screening")
+    """If the screening model also votes, its answer waits here until the others are asked. It is None until given."""
     alerted_at: dict[str, int] = field(default_factory=dict)
-    """Time of the last disagreement alert by instrument, in ns."""
+    """By instrument, this has the time of the last alert about disagreement."""
 
-    def counted(self, event: VerdictGiven, book: Book) -> tuple[Action, float]:
-        """Return the action and confidence that a verdict counts as. Below the book's minimum, it counts as HOLD."""
-        settings = book.consensus
-        confidence = event.confidence
-        if settings.calibrate and event.action != "HOLD":  # HOLD predicts nothing to calibrate by
-            confidence = calibrated(confidence, self.accuracy.get(event.model, NO_OUTCOMES), settings.prior_outcomes)
-        return event.action if confidence >= settings.min_confidence else "HOLD", confidence
+    def effective_answer(self, verdict: VerdictGiven, settings: ConsensusSettings) -> tuple[Action, float]:
+        """Return the action and confidence that a verdict counts as. With too little confidence, it counts as HOLD."""
+        confidence = verdict.confidence
+        if settings.calibrate and verdict.action != "HOLD":  # HOLD predicts nothing to calibrate by
+            accuracy = self.accuracy.get(verdict.model, NO_OUTCOMES)
+            confidence = calibrated(confidence, accuracy, settings.prior_outcomes)
+        action = verdict.action if confidence >= settings.min_confidence else "HOLD"
+        return action, confidence
 
 
-class Prediction(msgspec.Struct, kw_only=True):
-    """A call: an answer of a model or of the vote, on its way to a score. Times are in ns."""
+class Call(msgspec.Struct, kw_only=True):
+    """An answer of a model, or the result of a vote, on its way to being scored against later prices."""
 
     number: int = 0
-    """Number of predictions recorded before this one."""
+    """This many calls were recorded before this one."""
     id: str
     question: str = ""
     instrument: str
@@ -154,134 +164,135 @@ class Prediction(msgspec.Struct, kw_only=True):
     regime: Regime
     made_at: int
     tradable_from: int = 0
-    """A price from this time on can start it. It is 0 in a state of 0.4.0."""
+    """A price from this time on can start the call. It is 0 in a state of 0.4.0."""
     horizon_ns: int = 0
-    """Trading time from its start to its end."""
+    """This much trading time lies between the call's start and its end."""
 
-    awaits: Literal["", "open", "close"] = "open"
-    """Empty once it has started."""
+    awaited_start_price: Literal["", "open", "close"] = field(default="open", name="awaits")
+    """It is empty once the call has started."""
     is_superseded: bool = False
-    """Whether the same voter has answered again before its start."""
+    """The same voter has answered again before the call's start."""
     started_at: int = 0
-    until: int = 0
-    """When its horizon is complete."""
-    price: float = 0.0
-    """Price at its start, adjusted for later splits and dividends."""
+    horizon_ends_at: int = field(default=0, name="until")
+    start_price: float = field(default=0.0, name="price")
+    """It is adjusted for later splits and dividends."""
     high: float = 0.0
-    """The highest price since, except for `Predictions.high`. So is `low`."""
+    """`high` and `low` are the extremes since the start, apart from those still pending in `InstrumentCalls`."""
     low: float = 0.0
-    opens: tuple[DayOpen, ...] = ()
-    """The return at each later day's open. It is kept only if `model` is `MARKET`."""
+    day_opens: tuple[DayOpen, ...] = field(default=(), name="opens")
+    """A baseline call keeps its return at each later day's open here."""
     ended_at: int = 0
     end_price: float = 0.0
 
-    outcome: str = ""
-    """Id of the event with its outcome, once there is one."""
+    outcome_id: str = field(default="", name="outcome")
+    """The event with this id has published the call's outcome. It is empty until then."""
     was_correct: bool | None = None
-    """What that event has said."""
+    """This is what that event has said."""
 
     @property
     def is_over(self) -> bool:
-        """Whether later prices no longer matter to it. A HOLD is over once it has started."""
-        return bool(self.ended_at or self.is_superseded or (self.action == "HOLD" and not self.awaits))
+        """Whether later prices no longer matter to the call. A HOLD is over once it has started."""
+        return bool(self.ended_at or self.is_superseded or (self.action == "HOLD" and not self.awaited_start_price))
 
     @property
     def is_scored(self) -> bool:
-        """Whether it is a BUY or a SELL that has run to its end."""
-        return bool(self.ended_at and self.action != "HOLD")
+        """Whether the call is a BUY or a SELL that has run to its end."""
+        return self.ended_at != 0 and self.action != "HOLD"
 
     @property
     def running_since(self) -> int:
-        """When its move began. A call of 0.4.0 without `started_at` began with its answer."""
+        """When the call's price move began. A call of 0.4.0 without `started_at` began with its answer."""
         return self.started_at or self.made_at
 
     @property
     def return_pct(self) -> float:
-        """The price's move from its start to its end, with dividends."""
-        return 100.0 * (self.end_price / self.price - 1.0)
+        """The price's move from the call's start to its end, with dividends."""
+        return 100.0 * (self.end_price / self.start_price - 1.0)
 
-    def unstarted(self) -> Prediction:
-        """Return a copy that has seen no price."""
-        return msgspec.structs.replace(self, awaits="open", is_superseded=False, started_at=0, opens=(), ended_at=0)
+    def unstarted(self) -> Call:
+        """Return a copy of the call that has seen no price."""
+        return msgspec.structs.replace(
+            self, awaited_start_price="open", is_superseded=False, started_at=0, day_opens=(), ended_at=0
+        )
 
 
-class Predictions(msgspec.Struct):
+class InstrumentCalls(msgspec.Struct):
     """The calls about one instrument, oldest first."""
 
-    open: list[Prediction] = []
-    high: float = -inf
-    """The highest of the prices that count for all of them, and that they have not been given yet. So is `low`."""
-    low: float = inf
-    next_end: int = 0
+    open: list[Call] = []
+    pending_high: float = field(default=-inf, name="high")
+    """For speed, the prices that count for all open calls are first gathered in `pending_high` and `pending_low`."""
+    pending_low: float = field(default=inf, name="low")
+    unchanged_until: int = field(default=0, name="next_end")
     """No price before this time starts or ends a call, or opens a day."""
-    last_start: int = 0
-    past: list[Prediction] = []
-    """Those that are over, as long as late data may change them."""
+    last_started_at: int = field(default=0, name="last_start")
+    revisable: list[Call] = field(default_factory=list, name="past")
+    """These calls are over, but late data may still change their outcomes."""
 
 
 class OutcomesState(Timed, kw_only=True):
-    """The models' predictions that wait to be scored against later prices. `due` is the time of the next scoring."""
+    """The calls that wait to be scored against later prices. Its timer is set once one of them is over."""
 
-    of: dict[str, Predictions] = {}
-    """By instrument, for those that have any."""
-    noted: int = 0
-    """Number of predictions so far."""
+    calls: dict[str, InstrumentCalls] = field(default_factory=dict, name="of")
+    """The key is the instrument. Those without calls are left out."""
+    call_count: int = field(default=0, name="noted")
     scorecards: Scorecards = field(default_factory=Scorecards)
 
 
 class Voting(msgspec.Struct, kw_only=True):
-    """The whole state of the models' voting: schedules, open questions, and predictions that wait to be scored."""
+    """The whole state of the models' voting: schedules, open questions, and calls that wait to be scored."""
 
     questions: QuestionsState = field(default_factory=QuestionsState)
     documents: DocumentsState = field(default_factory=DocumentsState)
     screen: ScreenState = field(default_factory=ScreenState)
     first_rounds: FirstRounds = field(default_factory=FirstRounds)
-    consensus: ConsensusState = field(default_factory=ConsensusState)
+    tally: TallyState = field(default_factory=TallyState, name="consensus")
     outcomes: OutcomesState = field(default_factory=OutcomesState)
     candles: dict[str, dict[int, RecentCandles]] = {}
-    """Those that questions show, by instrument and by their length in s."""
+    """Questions show these candles. The keys are the instrument, and then their length in s."""
     readings: dict[str, list[Reading]] = {}
-    """The published numbers that questions show, by `KEY/NAME`, oldest first."""
+    """Questions show these values of external series, oldest first. The key is `KEY/NAME`."""
     past_splits: dict[str, int] = {}
-    """When each instrument last split before the book began, if it has."""
+    """By instrument, this has the time of its last split before the book began, if it had one."""
 
     @property
     def due(self) -> int:
-        """The time of the earliest timer of any part of the voting, in ns."""
+        """The time of the voting's earliest timer."""
         return min(
             self.questions.due,
             self.documents.due,
             self.screen.due,
             self.first_rounds.due,
-            self.consensus.due,
+            self.tally.due,
             self.outcomes.due,
         )
 
 
-def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:
-    """Return the earliest deadline of some questions. `known` is a lower bound, which lets the search stop early."""
-    due = NEVER
+def earliest_deadline(questions: Iterable[OpenQuestion | QuestionAsked], lower_bound: int = 0) -> int:
+    """Return the earliest deadline of some questions, or `NEVER`. The search stops early at a known `lower_bound`."""
+    earliest = NEVER
     for question in questions:
-        due = min(due, question.deadline_at)
-        if due == known:
+        earliest = min(earliest, question.deadline_at)
+        if earliest == lower_bound:
             break
-    return due
+    return earliest
 
 
 def voting_setup(book: Book) -> tuple[object, ...]:
     """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
+    voters = sorted(book.analysts.models)
+    voters_without_news = [model for model in voters if "news" not in book.models[model].inputs]
     # The interval between alerts changes no result, so it is left out.
-    method = msgspec.structs.replace(book.consensus, disagreement_alert_min=None)
-    without_news = sorted([name for name in book.analysts.models if "news" not in book.models[name].inputs])
-    return sorted(book.analysts.models), without_news, book.analysts.screen, method, book.votes_on_weights
+    counting_rules = msgspec.structs.replace(book.consensus, disagreement_alert_min=None)
+    return voters, voters_without_news, book.analysts.screen, counting_rules, book.votes_on_weights
 
 
-def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:
+def is_voided(consensus: ConsensusReached, change: ModelStageChanged) -> bool:
     """Return whether a consensus is no longer valid, because a model that voted for it has now lost its vote."""
-    backers = [vote.model for vote in signal.votes if vote.action == signal.action and takes_side(vote)]
+    backers = [vote.model for vote in consensus.votes if vote.action == consensus.action and takes_side(vote)]
     return change.stage not in VOTING and change.model in backers
 
 
 def takes_side(vote: Vote) -> bool:
-    """Return whether a vote counts: it is neither a failure nor an abstention."""
+    """Return whether a vote counts: it is neither a failure nor an abstention, which is a HOLD without confidence."""
     return not vote.failure and (vote.action != "HOLD" or vote.confidence > 0.0)

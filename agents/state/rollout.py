@@ -1,6 +1,7 @@
-"""What `rollout` remembers of the models that are on trial."""
+"""The state of the models on trial (the candidates), each measured against the one it would replace (its incumbent)."""
 
 import msgspec
+from msgspec import field
 
 from quorum.agents.state.snapshot import NEVER, Timed
 from quorum.agents.state.track_record import TrackRecord
@@ -13,31 +14,30 @@ class TrialQuestion(msgspec.Struct):
     instrument: str
     deadline_at: int
     sides: dict[str, int] = {}
-    """By model, the side that it took on time."""
+    """By model, this has the side of each answer that came on time. A HOLD is 0."""
     moves: dict[str, int] = {}
-    """By model, how the price moved over its call: 1 for up and -1 for down."""
-    running: dict[str, str] = {}
-    """The models whose calls await their outcomes, by the verdict's id."""
+    """By model, this says how the price moved over its call: 1 for up and -1 for down."""
+    unscored_calls: dict[str, str] = field(default_factory=dict, name="running")
+    """This maps the id of each call that awaits its outcome to its model."""
 
 
 class Round(msgspec.Struct, kw_only=True):
-    """Questions asked at about the same time, on which a model on trial is scored as one observation.
-
-    A question belongs to the round if it is asked before `deadline_at`, the deadline of the round's first question.
-    """
+    """Questions asked at about the same time, on which a model on trial is scored as one observation."""
 
     incumbent: str
-    deadline_at: int
+    first_deadline_at: int = field(name="deadline_at")
+    """A question belongs to the round if it is asked before this deadline of the round's first question."""
     weight: float
-    """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
+    """The round counts as this share of an outcome. It is set before anybody answers, so abstaining cannot shift it."""
     questions: dict[str, TrialQuestion] = {}
-    due: int = 0
-    """The last deadline of its questions. It closes after that, once all its calls have their outcomes."""
+    last_deadline_at: int = field(default=0, name="due")
 
     @property
     def closes_at(self) -> int:
-        """When it can be closed, as far as that is known."""
-        return NEVER if any(each.running for each in self.questions.values()) else self.due
+        """When the round can be scored: at its last deadline, or `NEVER` while a call still awaits its outcome."""
+        if any(question.unscored_calls for question in self.questions.values()):
+            return NEVER
+        return self.last_deadline_at
 
 
 class Trial(msgspec.Struct, kw_only=True):
@@ -45,22 +45,21 @@ class Trial(msgspec.Struct, kw_only=True):
 
     version: str
     stage: Stage = "shadow"
-    record: TrackRecord = msgspec.field(default_factory=TrackRecord)
-    in_stage: float = 0.0
-    """Outcomes since the stage began or the incumbent changed."""
-    rounds: list[Round] = msgspec.field(default_factory=list)
-    """Open rounds, oldest first. They close in that order."""
-    asked_at: int = 0
-    """Time at which the last round began."""
-    is_announced: bool = False
-    """Whether operators have been alerted that it may leave this stage."""
-    is_held_back: bool = False
-    """Whether an operator has demoted it, so that only an operator promotes it again."""
-    rival: str = ""
-    """Name and version of the incumbent against which the record's lead was measured."""
+    record: TrackRecord = field(default_factory=TrackRecord)
+    outcomes_in_stage: float = field(default=0.0, name="in_stage")
+    """This counts the outcomes since the stage began or the incumbent changed."""
+    open_rounds: list[Round] = field(default_factory=list, name="rounds")
+    """The oldest comes first, and they close in this order."""
+    last_round_at: int = field(default=0, name="asked_at")
+    is_announced_promotable: bool = field(default=False, name="is_announced")
+    """Operators have been alerted that the model may leave this stage."""
+    is_demoted_by_operator: bool = field(default=False, name="is_held_back")
+    """If so, only an operator promotes the model again."""
+    compared_with: str = field(default="", name="rival")
+    """The record's lead was measured against the incumbent with this name and version."""
 
 
 class RolloutState(Timed, kw_only=True):
-    """The state of all models on trial. `due` is the time at which their answers are next scored."""
+    """The state of all models on trial. Its timer is set for the next scoring of their answers."""
 
     trials: dict[str, Trial] = {}

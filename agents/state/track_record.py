@@ -1,168 +1,218 @@
-"""The track record of a model on trial, and the statistical rules for promoting, demoting or stopping it."""
+"""The track record of a model on trial, and the statistical rules for promoting, demoting or stopping it.
+
+The model on trial is the *candidate*, and the one that it would replace is the *incumbent*. An *outcome* is one
+independent observation. Calls that see the same price move share one, so the counts here are fractions.
+"""
 
 from collections.abc import Sequence
 from math import fsum, sqrt
 
 import msgspec
+from msgspec import field
 
-from quorum.agents.state.accuracy import INT_ZERO
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Performance
 from quorum.series.exact import log
 
 ALPHA = 0.05
-MIXING = 10.0
+"""The probability that the confidence interval ever misses the true accuracy."""
+MIXING_VARIANCE = 10.0
 """Makes the interval narrowest, compared with a fixed sample's, at about 300 outcomes."""
 MAX_MISSED_PCT = 5
 MAX_MISSED_IN_A_ROW = 3
-MISS_COST = 10
-"""Answered rounds that make up for a missed one."""
-MAX_ABSENCE = 10 * MISS_COST
+PENALTY_PER_MISS = 10
+"""The number of answered rounds that make up for a missed one."""
+MAX_MISS_PENALTY = 10 * PENALTY_PER_MISS
 
 
-def margin_of(outcomes: float) -> float:
-    """Return half the width of an interval that covers a mean accuracy at all times at once, with 95 % probability.
+def accuracy_margin(outcomes: float) -> float:
+    """Return half the width of the 95 % confidence interval of an accuracy that rests on this many outcomes.
 
-    A fixed-sample interval would be wrong here: checked after every outcome, it sooner or later passes a coin. This is
-    the normal mixture boundary (Robbins 1970; Howard et al. 2021, Time-uniform confidence sequences, eq. 14).
+    The interval stays valid however often it is checked. A fixed-sample interval would not: checked after every
+    outcome, it sooner or later passes a coin. This is the normal mixture boundary (Robbins 1970; Howard et al. 2021,
+    Time-uniform confidence sequences, eq. 14).
     """
-    variance = outcomes / 4 + MIXING
-    return sqrt(variance * log(variance / (MIXING * ALPHA * ALPHA))) / outcomes if outcomes else 1.0
+    if not outcomes:
+        return 1.0
+    variance = outcomes / 4 + MIXING_VARIANCE  # a hit or a miss has a variance of at most 1/4
+    margin_in_hits = sqrt(variance * log(variance / (MIXING_VARIANCE * ALPHA * ALPHA)))
+    return margin_in_hits / outcomes
 
 
 class TrialOutcome(msgspec.Struct, frozen=True):
-    """The result of one question to a model on trial: its answer, the price move, and how the incumbent did.
-
-    `side` is 1 for BUY and -1 for SELL, and `move` is 1 for up and -1 for down. Both are otherwise 0.
-    """
+    """The result of one question to a model on trial: its answer, the price move, and how the incumbent did."""
 
     instrument: str
     side: int
+    """The candidate's answer is 1 for BUY, -1 for SELL, and otherwise 0."""
     move: int
-    incumbent_gain: int
-    """1 if the incumbent was right, -1 if it was wrong."""
+    """The price's direction is 1 for up, -1 for down, and otherwise 0."""
+    incumbent_score: int = field(name="incumbent_gain")
+    """The incumbent scores 1 if it was right, -1 if it was wrong, and otherwise 0."""
+
+    @property
+    def score(self) -> int:
+        """The candidate's score: 1 if it was right, -1 if it was wrong, and 0 for a HOLD or an unchanged price."""
+        return self.side * self.move
 
 
 class TrackRecord(msgspec.Struct, kw_only=True):
     """Running totals of how well a model on trial has predicted.
 
-    Questions asked at the same time share the weight of one observation, because instruments move together.
+    Questions asked at the same time share the weight of one outcome, because instruments move together.
     """
 
     outcomes: float = 0.0
     hits: float = 0.0
-    drift: dict[str, float] = msgspec.field(default_factory=dict)
-    """Rises less falls, by instrument."""
-    lead: float = 0.0
-    drawdown: float = 0.0
-    lag: float = 0.0
+    net_rises: dict[str, float] = field(default_factory=dict, name="drift")
+    """By instrument, this counts the outcomes in which the price rose, less those in which it fell."""
+    lead_over_incumbent: float = field(default=0.0, name="lead")
+    """This is half of the difference between the two models' scores on the same questions."""
+    score_drawdown: float = field(default=0.0, name="drawdown")
+    """The candidate's score, which is hits less misses, has fallen this far from its peak."""
+    lead_drawdown: float = field(default=0.0, name="lag")
+    """The lead over the incumbent has fallen this far from its peak."""
     rounds: int = 0
-    missed: int = 0
+    missed_rounds: int = field(default=0, name="missed")
     missed_in_a_row: int = 0
-    absence: int = 0
-    """Answered rounds that it needs to make up for its recent misses."""
+    miss_penalty: int = field(default=0, name="absence")
+    """The candidate must answer this many rounds to make up for those that it has recently missed."""
 
-    def add(self, results: Sequence[TrialOutcome], weight: float) -> float:
-        """Add a trial model's predictions from one round of questions, which share `weight` equally.
+    def add(self, results: Sequence[TrialOutcome], round_weight: float) -> float:
+        """Add a trial model's results from one round of questions, which share `round_weight` equally.
 
-        Return the weight that was counted. It leaves out HOLDs, and predictions after which the price did not move.
+        Return the number of outcomes that this adds. HOLDs, and calls after which the price did not move, add none.
         """
-        called = [each for each in results if each.side and each.move]
-        share = weight / len(results)
-        # `side * move` is 1 for a hit and -1 for a miss, so the gain is the weight of the hits less that of the misses.
-        gain = share * sum([each.side * each.move for each in called], INT_ZERO)
-        added = share * len(called)
-        self.outcomes += added
-        self.hits += (added + gain) / 2
-        self.drawdown = max(0.0, self.drawdown - gain)
-        for each in called:
-            self.drift[each.instrument] = self.drift.get(each.instrument, 0.0) + share * each.move
-        return added
+        question_weight = round_weight / len(results)
+        scored_calls = [result for result in results if result.score]
+        new_outcomes = question_weight * len(scored_calls)
+        hits_less_misses = question_weight * sum(call.score for call in scored_calls)
 
-    def compare(self, results: Sequence[TrialOutcome], weight: float) -> None:
-        """Add one round to the comparison of a trial model with the model that it would replace."""
-        lead = (
-            weight
-            * sum([each.side * each.move - each.incumbent_gain for each in results], INT_ZERO)
-            / (2 * len(results))
-        )
-        self.lead += lead
-        self.lag = max(0.0, self.lag - lead)
+        self.outcomes += new_outcomes
+        self.hits += (new_outcomes + hits_less_misses) / 2  # outcomes are hits plus misses, so the misses cancel
+        self.score_drawdown = max(0.0, self.score_drawdown - hits_less_misses)
 
-    def attend(self, *, has_answered: bool) -> None:
-        """Record whether a trial model answered. Call it only if that model or its rival did, to excuse outages."""
+        # The direction of the market tells how well a constant answer would have done.
+        for call in scored_calls:
+            self.net_rises[call.instrument] = self.net_rises.get(call.instrument, 0.0) + question_weight * call.move
+        return new_outcomes
+
+    def compare_with_incumbent(self, results: Sequence[TrialOutcome], round_weight: float) -> None:
+        """Update a trial model's lead over the model that it would replace with the results of one round."""
+        score_difference = sum(result.score - result.incumbent_score for result in results)
+        # A hit against a miss differs by 2 points, and counts as a lead of one outcome.
+        lead_gained = round_weight * score_difference / (2 * len(results))
+        self.lead_over_incumbent += lead_gained
+        self.lead_drawdown = max(0.0, self.lead_drawdown - lead_gained)
+
+    def record_attendance(self, *, has_answered: bool) -> None:
+        """Count a round of questions that a trial model has answered or missed."""
         self.rounds += 1
-        self.missed += not has_answered
-        self.missed_in_a_row = 0 if has_answered else self.missed_in_a_row + 1
-        self.absence = max(0, self.absence - 1) if has_answered else min(MAX_ABSENCE, self.absence + MISS_COST)
+        if has_answered:
+            self.missed_in_a_row = 0
+            self.miss_penalty = max(0, self.miss_penalty - 1)
+        else:
+            self.missed_rounds += 1
+            self.missed_in_a_row += 1
+            self.miss_penalty = min(MAX_MISS_PENALTY, self.miss_penalty + PENALTY_PER_MISS)
 
     def performance(self) -> Performance:
-        """Return the summary of the track record for events, including the accuracy and its confidence interval."""
-        # The hits of a baseline that always answers BUY or always SELL, whichever did better in each instrument.
-        constant_hits = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
-        accuracy, one_sided = (
-            min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant_hits)
-        )
-        margin = margin_of(self.outcomes)
+        """Summarize a trial model's record: its accuracy with a confidence interval, and the baseline to beat."""
+        accuracy = self._hit_rate(self.hits)
+        margin = accuracy_margin(self.outcomes)
+
+        # In a trend, a model without skill is right by always giving the same answer. So the baseline answers only BUY
+        # or only SELL, whichever did better in each instrument. Its hits exceed its misses by the net rises or falls.
+        baseline_surplus = fsum(abs(net_rises) for net_rises in self.net_rises.values())
+        baseline_accuracy = self._hit_rate((self.outcomes + baseline_surplus) / 2)
+
         return Performance(
             outcomes=round(self.outcomes),
             accuracy=accuracy,
             low=max(0.0, accuracy - margin),
             high=min(1.0, accuracy + margin),
-            one_sided=one_sided,
-            lead=self.lead,
-            drawdown=self.drawdown,
-            lag=self.lag,
+            one_sided=baseline_accuracy,
+            lead=self.lead_over_incumbent,
+            drawdown=self.score_drawdown,
+            lag=self.lead_drawdown,
             rounds=self.rounds,
-            missed=self.missed,
+            missed=self.missed_rounds,
         )
 
+    def _hit_rate(self, hits: float) -> float:
+        """Return `hits` as a share of the outcomes, or that of a coin if there are no outcomes yet."""
+        return min(1.0, hits / self.outcomes) if self.outcomes else 0.5
 
-def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> str:
-    """Return why a trial model's record does not justify promotion, or an empty string if it does.
 
-    `in_stage` is the number of its predictions that were scored in its current stage.
-    """
-    now = record.performance()
-    needed = settings.min_outcomes
-    rules = (
+def why_not_promotable(record: TrackRecord, outcomes_in_stage: int, settings: RolloutSettings) -> str:
+    """Return the first reason why a trial model's record does not justify promotion, or an empty string if it does."""
+    performance = record.performance()
+    accuracy_text = describe_accuracy(performance)
+    lowest_plausible_accuracy = performance.low
+    baseline_accuracy = performance.one_sided  # of always giving the same answer
+    worst_drawdown = max(record.score_drawdown, record.lead_drawdown)
+
+    # Each pair is a condition and the objection that it raises.
+    objections = (
+        # The evidence must suffice, and show skill.
         (
-            in_stage < needed,
-            f"it has {in_stage} of the {needed} outcomes it needs in this stage, against this incumbent",
+            outcomes_in_stage < settings.min_outcomes,
+            (
+                f"it has {outcomes_in_stage} of the {settings.min_outcomes} outcomes it needs in this stage,"
+                " against this incumbent"
+            ),
         ),
-        (now.low <= settings.min_accuracy, f"{accuracy_of(now)} is not clearly above {settings.min_accuracy:.1%}"),
-        (now.low <= now.one_sided, f"{accuracy_of(now)} is not clearly above a constant answer's {now.one_sided:.1%}"),
-        (now.lead < 0.0, f"it is {-now.lead:.1f} outcomes behind the incumbent on the same questions"),
         (
-            2 * max(now.drawdown, now.lag) > settings.max_drawdown,
-            f"it is {max(now.drawdown, now.lag):.1f} outcomes below its best, over half of rollout.max_drawdown",
+            lowest_plausible_accuracy <= settings.min_accuracy,
+            f"{accuracy_text} is not clearly above {settings.min_accuracy:.1%}",
         ),
-        (100 * now.missed > MAX_MISSED_PCT * now.rounds, f"it gave no answer in {now.missed} of {now.rounds} rounds"),
-        (2 * record.absence > MAX_ABSENCE, "it has missed too many of the recent rounds"),
+        (
+            lowest_plausible_accuracy <= baseline_accuracy,
+            f"{accuracy_text} is not clearly above a constant answer's {baseline_accuracy:.1%}",
+        ),
+        (
+            record.lead_over_incumbent < 0.0,
+            f"it is {-record.lead_over_incumbent:.1f} outcomes behind the incumbent on the same questions",
+        ),
+        # The model must not be more than halfway to a demotion, and must answer reliably.
+        (
+            2 * worst_drawdown > settings.max_drawdown,
+            f"it is {worst_drawdown:.1f} outcomes below its best, over half of rollout.max_drawdown",
+        ),
+        (
+            100 * record.missed_rounds > MAX_MISSED_PCT * record.rounds,
+            f"it gave no answer in {record.missed_rounds} of {record.rounds} rounds",
+        ),
+        (2 * record.miss_penalty > MAX_MISS_PENALTY, "it has missed too many of the recent rounds"),
         (record.missed_in_a_row > 0, "it gave no answer in the last round"),
     )
-    return next((reason for is_broken, reason in rules if is_broken), "")
-
-
-def deterioration(record: TrackRecord, settings: RolloutSettings) -> str:
-    """Return why a trial model should lose its vote for declining accuracy, or an empty string.
-
-    Two CUSUM tests (Page) are used: one against chance, and one against the model that it replaces.
-    """
-    if record.drawdown >= settings.max_drawdown:
-        return f"since its best, it has been wrong {record.drawdown:.0f} more times than right"
-    if record.lag >= settings.max_drawdown:
-        return f"since its best, it has lost {record.lag:.0f} outcomes to the incumbent"
+    for applies, objection in objections:
+        if applies:
+            return objection
     return ""
 
 
-def silence(record: TrackRecord) -> str:
+def why_deteriorated(record: TrackRecord, max_drawdown: float) -> str:
+    """Return why a trial model should lose its vote for declining accuracy, or an empty string.
+
+    These are two CUSUM tests (Page): one against chance, and one against the model that it replaces.
+    """
+    if record.score_drawdown >= max_drawdown:
+        return f"since its best, it has been wrong {record.score_drawdown:.0f} more times than right"
+    if record.lead_drawdown >= max_drawdown:
+        return f"since its best, it has lost {record.lead_drawdown:.0f} outcomes to the incumbent"
+    return ""
+
+
+def why_unreliable(record: TrackRecord) -> str:
     """Return why a trial model should lose its vote for failing to answer, or an empty string."""
     if record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
         return f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
-    return "it gave no answer in too many of the recent rounds" if record.absence >= MAX_ABSENCE else ""
+    if record.miss_penalty >= MAX_MISS_PENALTY:
+        return "it gave no answer in too many of the recent rounds"
+    return ""
 
 
-def accuracy_of(performance: Performance) -> str:
+def describe_accuracy(performance: Performance) -> str:
     """Format a model's accuracy with its confidence interval, as in `an accuracy of 56.0% (51.0% to 61.0%)`."""
     return f"an accuracy of {performance.accuracy:.1%} ({performance.low:.1%} to {performance.high:.1%})"

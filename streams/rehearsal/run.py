@@ -54,7 +54,7 @@ def rehearse(
     replayed = settings.replayed()
     with new_run(settings.out, book, replayed, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-        figures = strategy.desk.derived(PromptCharts).optional
+        figures = strategy.desk.derived(PromptCharts).optional_series
         if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()

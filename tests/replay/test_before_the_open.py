@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.consensus.schedule import next_question
+from quorum.agents.consensus.schedule import next_question_at
 from quorum.connectors.models.prompts import render
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.connectors.voters.protocol import Answer, Opinion, computed
@@ -114,7 +114,7 @@ def headline(time: str, title: str = "Roadrunner lifts its forecast") -> Event:
 def test_schedule(name: str, settings: dict[str, Any], times: str) -> None:
     book = book_of(name, **settings)
     expected = [*map(ns, times.split(", "))]
-    assert [next_question(book, calendars(book)[0], each + 1) for each in expected[:-1]] == expected[1:]
+    assert [next_question_at(book, calendars(book)[0], each + 1) for each in expected[:-1]] == expected[1:]
 
 
 def test_the_deadline_follows_the_bar() -> None:

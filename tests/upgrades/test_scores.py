@@ -53,8 +53,8 @@ def outcomes_after(host, *bars):
 
 
 def test_a_running_call_ends_as_it_was_begun(host):
-    calls = [*host.running.desk.voting.outcomes.of[ETH].open]
-    until = calls[0].until
+    calls = [*host.running.desk.voting.outcomes.calls[ETH].open]
+    until = calls[0].horizon_ends_at
     assert outcomes_after(host, (until - NS_PER_MIN, 196.0, 197.0)) == []
 
     outcomes = outcomes_after(host, (until, 197.0, 198.0))
@@ -66,8 +66,8 @@ def test_a_running_call_ends_as_it_was_begun(host):
 
 
 def test_a_waiting_call_starts_at_no_price_from_before_its_answer(host):
-    predictions = host.running.desk.voting.outcomes.of[ETH]
-    call = replace(predictions.open[0], awaits="close", horizon_ns=NS_PER_MIN, made_at=host.now)
+    predictions = host.running.desk.voting.outcomes.calls[ETH]
+    call = replace(predictions.open[0], awaited_start_price="close", horizon_ns=NS_PER_MIN, made_at=host.now)
     predictions.open = [call]
     ends_at = (host.now // NS_PER_MIN + 1) * NS_PER_MIN
     [outcome] = outcomes_after(host, (ends_at, 210.0, 200.0), (ends_at + NS_PER_MIN, 200.0, 202.0))

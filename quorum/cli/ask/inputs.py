@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import PromptCharts, readings_in
+from quorum.agents.consensus.chart import PromptCharts, archived_readings
 from quorum.agents.desk import Desk
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.cli.ask.session import OPERATOR
@@ -76,8 +76,8 @@ class ArchiveInputs:
 
         chart = desk.derived(PromptCharts)
         series = next(archive.frames()).series
-        names = (*chart.series, *chart.optional)
-        readings = tuple(each for name in names for each in readings_in(series, name, 0, instrument, self._now))
+        names = (*chart.series, *chart.optional_series)
+        readings = tuple(each for name in names for each in archived_readings(series, name, 0, instrument, self._now))
         figures = HistoryGiven(
             id=f"{book.name}/figures/{instrument}/{sha256(encode_lines(readings)).hexdigest()[:16]}",
             key=book.name,

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import NamedTuple, cast
 
-from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import instruction_of
 from quorum.agents.consensus.requested import as_requested
+from quorum.agents.consensus.sections import prompt_sections
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import instruments_concerned
 from quorum.cli.ask.session import AskSession
@@ -77,7 +77,7 @@ def still_standing(session: AskSession, request: AnalysisRequested) -> Standing:
     desk = cast("Desk", session.desk)
     instrument = desk.instruments[request.instrument]
     market = instrument.market
-    present = [instruction_of(desk.book), *as_requested(desk, instrument, parts_of(desk, instrument), request)]
+    present = [instruction_of(desk.book), *as_requested(desk, instrument, prompt_sections(desk, instrument), request)]
 
     texts = (
         each for each in desk.texts.quoted if each.vetted and instrument.name in instruments_concerned(desk, each.key)

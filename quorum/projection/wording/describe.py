@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 
 from quorum.agents.consensus.tally import NOT_NEEDED
 from quorum.agents.state.consensus import takes_side
-from quorum.agents.state.track_record import accuracy_of
+from quorum.agents.state.track_record import describe_accuracy
 from quorum.display.formats import moment, number, percent, price, signed, span
 from quorum.projection.wording.checks import describe_rejection
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
@@ -318,7 +318,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         else f"No model was asked about {e.instrument}: fewer trades are similar than rag.min_similar_trades"
     ),
     rollout.CandidateScored: lambda e: (
-        f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
+        f"{e.model} has {describe_accuracy(e.performance)} in {e.performance.outcomes:,} outcomes"
     ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
     targets.TargetsStated: _stated,

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.rollout.stages import incumbent_of, objection_to, successor_of, trials_of
-from quorum.agents.state.track_record import TrackRecord, accuracy_of
+from quorum.agents.rollout.trials import ensure_trials, incumbent_of, promotion_objection, successor_of
+from quorum.agents.state.track_record import TrackRecord, describe_accuracy
 from quorum.display.formats import moment
 from quorum.projection.wording.describe import STAGES, describe
 from quorum.runs.rundir import RunDir
@@ -43,7 +43,10 @@ class Status(msgspec.Struct, kw_only=True):
             lines = [f"{self.model} does not vote while {self.successor} votes in its place"]
         if now.outcomes:
             lines += [
-                f"It has {accuracy_of(now)} in {now.outcomes:,} outcomes. A constant answer has {now.one_sided:.1%}.",
+                (
+                    f"It has {describe_accuracy(now)} in {now.outcomes:,} outcomes."
+                    f" A constant answer has {now.one_sided:.1%}."
+                ),
                 f"On the same questions, it is {abs(now.lead):.1f} outcomes {side} {self.incumbent}.",
                 f"It is {max(now.drawdown, now.lag):.1f} outcomes below its best.",
             ]
@@ -119,7 +122,7 @@ def _y_of(accuracy: float) -> int:
 
 def live_candidates(desk: Desk) -> list[Status]:
     """Return the rollout stage and track record of each model on trial in a live book."""
-    trials = trials_of(desk)
+    trials = ensure_trials(desk)
     full = {model for model, trial in trials.items() if trial.stage == "full"}
     return [
         Status(
@@ -127,7 +130,7 @@ def live_candidates(desk: Desk) -> list[Status]:
             incumbent=incumbent_of(desk, model),
             stage=trial.stage,
             performance=trial.record.performance(),
-            objection=objection_to(desk, model),
+            objection=promotion_objection(desk, model),
             successor=successor_of(desk.book, model, full),
         )
         for model, trial in trials.items()

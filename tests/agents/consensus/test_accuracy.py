@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.state.accuracy import BINS, EQUAL, Accuracy, bin_of, calibrated, weights_of
+from quorum.agents.state.accuracy import BINS, EQUAL_WEIGHT, Accuracy, bin_of, calibrated, vote_weights
 
 records = st.tuples(st.integers(0, 300), st.integers(0, 300))
 """Hits and misses."""
@@ -22,7 +22,7 @@ def accuracy_of(hits: int, misses: int, confidence: float = 0.5) -> Accuracy:
 
 def weights_from(known: list[tuple[int, int]], prior: int = 20) -> list[int]:
     names = [f"m{i}" for i in range(len(known))]
-    weights = weights_of(names, {name: accuracy_of(*one) for name, one in zip(names, known, strict=True)}, prior)
+    weights = vote_weights(names, {name: accuracy_of(*one) for name, one in zip(names, known, strict=True)}, prior)
     assert list(weights) == names
     return list(weights.values())
 
@@ -47,10 +47,10 @@ def test_weights_match_hand_computed_values(known: list[tuple[int, int]], weight
 @given(st.lists(records, min_size=1, max_size=8), priors)
 def test_weights_are_shares_of_a_fixed_total_by_shrunk_accuracy(known: list[tuple[int, int]], prior: int) -> None:
     weights = weights_from(known, prior)
-    assert sum(weights) == EQUAL * len(known)
+    assert sum(weights) == EQUAL_WEIGHT * len(known)
     assert min(weights) >= 1
     shares = [Fraction(2 * hits + prior, 2 * (hits + misses + prior)) for hits, misses in known]
-    exact = [1 + (EQUAL - 1) * len(known) * share / sum(shares) for share in shares]
+    exact = [1 + (EQUAL_WEIGHT - 1) * len(known) * share / sum(shares) for share in shares]
     assert all(abs(weight - share) < 1 for weight, share in zip(weights, exact, strict=True))
 
 

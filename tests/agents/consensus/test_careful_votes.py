@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.state.accuracy import weights_of
+from quorum.agents.state.accuracy import vote_weights
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.operations import AlertRaised
@@ -68,7 +68,7 @@ def test_weights_follow_from_the_books_own_outcomes() -> None:
     requests = all_of(VerdictRequested, scene.send(bar(59, 110.0), clock(60)))
     scene.send(verdict(requests[0], "BUY", 60.1))
     reached = only(ConsensusReached, scene.send(verdict(requests[1], "BUY", 60.1)))
-    expected = weights_of(["m0", "m1", "m2"], accuracies([(1, 0), (0, 1)]), 20)
+    expected = vote_weights(["m0", "m1", "m2"], accuracies([(1, 0), (0, 1)]), 20)
     assert [vote.weight for vote in reached.votes] == list(expected.values()) == [1048, 952, 1000]
 
 

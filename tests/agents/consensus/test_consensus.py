@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.consensus import tally
-from quorum.agents.state.accuracy import weights_of
+from quorum.agents.state.accuracy import vote_weights
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
 from quorum.schemas.events.verdicts import (
@@ -30,7 +30,7 @@ from tests.support.agents.scene import Scene, all_of, kinds, only
 
 
 def open_questions(scene: Scene) -> int:
-    return len(scene.desk.voting.consensus.open)
+    return len(scene.desk.voting.tally.open_questions)
 
 
 # k of n votes
@@ -145,7 +145,7 @@ def test_questions_on_two_instruments_are_voted_on_separately() -> None:
     assert open_questions(scene) == 2
     assert only(ConsensusReached, scene.send(verdict(requests[f"{ETH}m0"], "BUY"))).instrument == ETH
     assert only(ConsensusFailed, scene.send(clock(15.5))).instrument == BTC
-    assert scene.desk.voting.consensus.due == NEVER
+    assert scene.desk.voting.tally.due == NEVER
 
 
 # Answers that do not count
@@ -212,7 +212,7 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
         for order in permutations(range(3)):
             tally.expect_votes(scene.desk, as_logged(*requests))
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]
-            emitted = [event for vote in answers for event in tally.count(scene.desk, vote)]
+            emitted = [event for vote in answers for event in tally.count_answer(scene.desk, vote)]
             outcomes.add(settled([*emitted, *tally.close_due(scene.desk)]))
         assert len(outcomes) == 1, ballot
         if not {"fail", "silent"} & set(ballot):
@@ -287,7 +287,7 @@ def test_a_weighted_question_is_settled_as_soon_as_its_outcome_is_certain(
     models, agree, fallback, replies = drawn
     settings = {"weights": "accuracy", "prior_outcomes": 4, "fallback": "" if fallback is None else f"m{fallback}"}
     scene, requests = asked_scene(models, agree, consensus=settings, outcomes=records[:models])
-    weights = list(weights_of([f"m{i}" for i in range(models)], accuracies(records[:models]), 4).values())
+    weights = list(vote_weights([f"m{i}" for i in range(models)], accuracies(records[:models]), 4).values())
 
     def suffice(agreeing: Sequence[int]) -> bool:
         heavy = sum(weights[i] for i in agreeing) > 1000 * (agree - 0.5)

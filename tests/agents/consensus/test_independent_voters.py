@@ -102,7 +102,7 @@ def test_the_second_answers_decide_after_a_restart_and_only_the_first_are_measur
     assert 'You: SELL with confidence 1.00\n> "Since m2."\nAnother voter: BUY' in render(second[2]).user
     scene.restart()
     assert only(ConsensusReached, answer(scene, second, "BUY SELL SELL")).action == "SELL"
-    measured = [(each.model, each.action) for each in scene.desk.voting.outcomes.of[BTC].open if each.model]
+    measured = [(each.model, each.action) for each in scene.desk.voting.outcomes.calls[BTC].open if each.model]
     assert measured == [("m0", "BUY"), ("m1", "BUY"), ("m2", "SELL"), ("consensus", "SELL")]
 
 

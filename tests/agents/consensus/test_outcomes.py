@@ -99,7 +99,7 @@ def test_a_hold_has_only_the_market_s_move_and_a_failure_nothing() -> None:
         emitted = scene.send(answer(request), opening(12, 100.0), bar(16, 110.0))
         assert all_of(OutcomeMeasured, emitted) == []
         assert [each.return_pct for each in all_of(MoveMeasured, emitted)] == pytest.approx(moves)
-        assert scene.desk.voting.outcomes.of == {}
+        assert scene.desk.voting.outcomes.calls == {}
 
 
 @pytest.mark.parametrize(("last", "scored"), [("BUY", ["BUY"]), ("HOLD", [])])

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.consensus.weights import agreed, feasible
+from quorum.agents.consensus.weights import agreed_weights, feasible_weights
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.base import Event
@@ -27,7 +27,7 @@ UNIVERSE = {"x": True, "y": True, "z": False}
 ROUNDING = 1e-12
 WEIGHT = st.sampled_from((0.0, 0.5, 1.0)) | st.floats(-1, 1)
 HELD = st.fixed_dictionaries(dict.fromkeys(UNIVERSE, WEIGHT))
-ANSWER = HELD.map(lambda weights: feasible(weights, UNIVERSE))
+ANSWER = HELD.map(lambda weights: feasible_weights(weights, UNIVERSE))
 HALVES = {BTC: 0.5, ETH: 0.5}
 
 
@@ -39,22 +39,22 @@ def gross(weights: Weights) -> float:
 def test_a_minority_causes_no_trade_that_nobody_else_wants(held: Weights, answers: list[Weights], data: Any) -> None:
     agree = data.draw(st.integers(len(answers) // 2 + 1, len(answers)))
     honest = [held, *answers[agree - 1 :]]
-    result = agreed(held, answers, agree)
+    result = agreed_weights(held, answers, agree)
     for key, weight in result.items():
         wanted = [each.get(key, 0.0) for each in honest]
         assert min(wanted) - ROUNDING <= weight <= max(wanted) + ROUNDING
     assert gross(result) <= max(map(gross, honest)) + ROUNDING
-    assert agreed(held, answers[::-1], agree) == result
+    assert agreed_weights(held, answers[::-1], agree) == result
 
 
 @given(HELD, ANSWER, ANSWER)
 def test_a_majority_gets_exactly_what_it_agrees_on(held: Weights, honest: Weights, wild: Weights) -> None:
-    assert agreed(held, [honest, wild, honest], 2) == dict.fromkeys(held, 0.0) | honest
+    assert agreed_weights(held, [honest, wild, honest], 2) == dict.fromkeys(held, 0.0) | honest
 
 
 def test_three_majorities_do_not_add_up_to_leverage() -> None:
     answers = [dict.fromkeys(pair, 0.5) for pair in ("xy", "yz", "zx")]
-    assert agreed(dict.fromkeys("xyz", 0.0), answers, 2) == pytest.approx(dict.fromkeys("xyz", 1 / 3))
+    assert agreed_weights(dict.fromkeys("xyz", 0.0), answers, 2) == pytest.approx(dict.fromkeys("xyz", 1 / 3))
 
 
 def scene_of(**sections: Any) -> Scene:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum import indicators as ta
 from quorum import rule
-from quorum.agents.consensus.parts import _last_event, _price_part
+from quorum.agents.consensus.sections import _last_market_event, _price_section
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_TRADES
@@ -72,7 +72,7 @@ def shown(market: ingestion.MarketState) -> PricePart:
     """Return what a question shows of a market."""
     desk = new_desk(BOOK)
     desk.instrument_list[0].market = market
-    return _price_part(desk, desk.instrument_list[0])
+    return _price_section(desk, desk.instrument_list[0])
 
 
 def indicators(market: ingestion.MarketState) -> list[float]:
@@ -184,7 +184,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     [instrument] = desk.instrument_list
     for each in market.frame().rows():
         host.answer([(instrument, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
-        price = _price_part(desk, instrument)
+        price = _price_section(desk, instrument)
         assert price.bars <= ATR or seen[-1] == [price.ema_fast, price.ema_slow, price.rsi, price.atr]
     assert len(seen) == instrument.market.bars - ATR > 2 * ATR
 
@@ -280,7 +280,7 @@ def test_instruments_do_not_affect_each_other() -> None:
 
 def last_id(desk: Desk, index: int) -> str:
     """Return the id that a question cites for an instrument's price."""
-    return _last_event(desk.instrument_list[index])[0]
+    return _last_market_event(desk.instrument_list[index])[0]
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:

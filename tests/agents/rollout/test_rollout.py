@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rollout.stages import successor_of
+from quorum.agents.rollout.trials import successor_of
 from quorum.agents.running import RunningBook
-from quorum.agents.state.track_record import TrackRecord, TrialOutcome, margin_of, objection
+from quorum.agents.state.track_record import TrackRecord, TrialOutcome, accuracy_margin, why_not_promotable
 from quorum.projection.wording.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
@@ -246,12 +246,12 @@ def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
     for _ in range(100):
         record.add(
             [
-                TrialOutcome(BTC, side=1, move=1, incumbent_gain=0),
-                TrialOutcome(ETH, side=-1, move=-1, incumbent_gain=0),
+                TrialOutcome(BTC, side=1, move=1, incumbent_score=0),
+                TrialOutcome(ETH, side=-1, move=-1, incumbent_score=0),
             ],
             1,
         )
-    assert "a constant answer's 100.0%" in objection(record, 100, book_of().rollout)
+    assert "a constant answer's 100.0%" in why_not_promotable(record, 100, book_of().rollout)
 
 
 @pytest.mark.slow
@@ -288,7 +288,7 @@ def test_only_an_operator_undoes_an_operators_demotion() -> None:
 
 def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> None:
     record = TrackRecord()
-    right_call = TrialOutcome(BTC, side=1, move=1, incumbent_gain=0)
+    right_call = TrialOutcome(BTC, side=1, move=1, incumbent_score=0)
     record.add([right_call, replace(right_call, instrument=ETH, side=0)], 1)
     record.add([replace(right_call, side=-1), replace(right_call, instrument=ETH, side=-1)], 1)
     assert record.performance().accuracy == pytest.approx(1 / 3)
@@ -395,7 +395,7 @@ def test_the_interval_holds_although_it_is_checked_after_every_outcome() -> None
     def fooled(margins: np.ndarray) -> float:
         return float((accuracy - margins > 0.5)[:, 50:].any(axis=1).mean())
 
-    assert fooled(np.array([margin_of(n) for n in counts.tolist()])) <= 0.025
+    assert fooled(np.array([accuracy_margin(n) for n in counts.tolist()])) <= 0.025
     assert fooled(1.96 * np.sqrt(0.25 / counts)) > 0.15
 
 
@@ -411,10 +411,10 @@ def test_the_interval_holds_for_overlapping_rounds_at_irregular_times() -> None:
     weights = answers * np.minimum(1, np.diff(times) / horizon)
     hits = (weights * (sides * (prices[:, times[1:] + horizon] - prices[:, times[1:]]) > 0)).cumsum(axis=1)[:, 300::50]
     outcomes = weights.cumsum(axis=1)[:, 300::50]
-    assert (hits / outcomes - np.vectorize(margin_of)(outcomes) > 0.5).any(axis=1).mean() <= 0.025
+    assert (hits / outcomes - np.vectorize(accuracy_margin)(outcomes) > 0.5).any(axis=1).mean() <= 0.025
 
 
 def test_an_unchanged_price_is_no_outcome() -> None:
     record = TrackRecord()
-    assert not record.add([TrialOutcome(BTC, side=1, move=0, incumbent_gain=0)], 1.0)
+    assert not record.add([TrialOutcome(BTC, side=1, move=0, incumbent_score=0)], 1.0)
     assert record == TrackRecord()

@@ -68,7 +68,7 @@ def accuracies(outcomes: Sequence[tuple[int, int]]) -> dict[str, Accuracy]:
 def give_outcomes(scene: Scene, outcomes: Sequence[tuple[int, int]], confidence: float = 0.5) -> None:
     """Add hits and misses to each model's record."""
     for outcome in measured(outcomes, confidence):
-        scene.desk.voting.consensus.accuracy.setdefault(outcome.model, Accuracy()).add(outcome)
+        scene.desk.voting.tally.accuracy.setdefault(outcome.model, Accuracy()).add(outcome)
 
 
 def state_of(scene: Scene) -> bytes:

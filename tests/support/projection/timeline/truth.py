@@ -14,7 +14,7 @@ from tests.support.agents.scene import Scene
 
 
 def assert_equal(state: BookState, desk: Desk) -> None:
-    consensus = desk.voting.consensus
+    consensus = desk.voting.tally
     breakers = desk.breakers
     assert (state.cash, state.equity) == (valuation.cash(desk), valuation.equity(desk))
     assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.instrument_list]
@@ -39,8 +39,8 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert [each.signal for each in state.instruments] == [
         x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.instrument_list
     ]
-    deadlines = [each.deadline_at for each in consensus.open.values()]
-    deadlines += [each.deadline_at for each in desk.voting.screen.asked.values()]
+    deadlines = [each.deadline_at for each in consensus.open_questions.values()]
+    deadlines += [each.deadline_at for each in desk.voting.screen.unanswered.values()]
     assert sorted(each.deadline_at for each in state.questions) == sorted(deadlines)
     if desk.book.breakers.max_drawdown_pct is not None:
         fall = max(0.0, fall_pct(float(state.equity), breakers.peak))

@@ -134,7 +134,7 @@ def apply_booking(desk: Desk, event: Booking) -> None:
     if desk.keeps_trades:
         memory.on_event(desk, event)
     if instrument.spec.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
-        rolls.roll(desk, instrument)
+        rolls.advance_roll(desk, instrument)
 
     # A fill that only reaches a plain goal needs no decision. It may still free headroom for others.
     if isinstance(event, OrderFilled) and orders.is_at_rest(desk, instrument):

@@ -16,7 +16,7 @@ from quorum.agents.policy.setting_changes import limits_with, permitted
 from quorum.agents.state.accounts import Accounts, Balance
 from quorum.agents.state.breakers import AwaitedAnswers, Breakers
 from quorum.agents.state.consensus import Voting
-from quorum.agents.state.goals import LatestSignals, ReceivedTargets, StatedTarget
+from quorum.agents.state.goals import LatestSignals, ReceivedTarget, TargetWatermarks
 from quorum.agents.state.ingestion import LiveBar, Texts
 from quorum.agents.state.memory import Memory
 from quorum.agents.state.recent_ids import RecentInputs
@@ -35,7 +35,20 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
 
-STORED_AS = {"recent_inputs": "seen", "risk_state": "approval_counts", "deferral": "held_back"}
+STORED_AS = {
+    "awaited_answers": "awaited",
+    "target_watermarks": "received",
+    "auction_targets": "scheduled",
+    "fill_markup": "markup",
+    "recent_highs": "highs",
+    "negated_lows": "lows",
+    "suspect_fills": "doubted_fills",
+    "signal_end": "ending",
+    "routed_index": "routed_to",
+    "recent_inputs": "seen",
+    "risk_state": "approval_counts",
+    "deferral": "held_back",
+}
 """The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
 _ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
 
@@ -76,11 +89,11 @@ class Desk:
 
     # Written by `breakers`
     breakers: Breakers
-    awaited: AwaitedAnswers
+    awaited_answers: AwaitedAnswers
 
     # Written by `goals`
-    received: ReceivedTargets
-    scheduled: dict[str, list[StatedTarget]]
+    target_watermarks: TargetWatermarks
+    auction_targets: dict[str, list[ReceivedTarget]]
     """By instrument, the steps of its newest target that wait for an auction, earliest first."""
 
     # Written by `risk`
@@ -189,10 +202,10 @@ class Desk:
         self.rollout = RolloutState()
         self.memory = Memory()
         self.accounts = Accounts(book.cash, balances=dict.fromkeys(self.rates.foreign.values(), Balance()))
-        self.breakers = Breakers(equity=cash, peak=cash, day_start=cash)
-        self.awaited = AwaitedAnswers()
-        self.received = ReceivedTargets()
-        self.scheduled = {}
+        self.breakers = Breakers(equity=cash, peak_equity=cash, day_start_equity=cash)
+        self.awaited_answers = AwaitedAnswers()
+        self.target_watermarks = TargetWatermarks()
+        self.auction_targets = {}
         self.risk_state = RiskState()
         self.open_entries = {}
         self.has_outside_executor = False

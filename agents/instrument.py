@@ -4,7 +4,7 @@ from decimal import Decimal
 from math import inf
 
 from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
-from quorum.agents.state.breakers import Markup, Peaks, Restriction
+from quorum.agents.state.breakers import FillMarkup, Restriction, RollingMax, SuspectFill
 from quorum.agents.state.goals import Goal, LatestSignals, SignalEnd, Trade
 from quorum.agents.state.ingestion import MarketState
 from quorum.agents.state.orders import Orders
@@ -43,18 +43,18 @@ class InstrumentState:
     restrictions: dict[str, Restriction]
     breaches: dict[str, float]
     """The breakers that trip at the end of this moment, each with its worst value."""
-    markup: Markup
-    highs: Peaks
-    """Of the window in which fast moves are measured. `lows` are negated."""
-    lows: Peaks
-    doubted_fills: list[tuple[int, float]]
-    """The times and prices of fills that were far from the market. Their bar may yet explain them."""
+    fill_markup: FillMarkup
+    recent_highs: RollingMax
+    """These are the highs of the window in which fast moves are measured."""
+    negated_lows: RollingMax
+    suspect_fills: list[SuspectFill]
+    """These fills were far from the market. Their bar may yet explain them."""
 
     # Written by `goals`
     goal: Goal
     trade: Trade | None
-    ending: SignalEnd
-    routed_to: int
+    signal_end: SignalEnd
+    routed_index: int
     """Which of its `listings` has the goal."""
 
     # Written by `risk`
@@ -103,15 +103,15 @@ class InstrumentState:
 
         self.restrictions = {}
         self.breaches = {}
-        self.markup = Markup()
-        self.highs = []
-        self.lows = []
-        self.doubted_fills = []
+        self.fill_markup = FillMarkup()
+        self.recent_highs = []
+        self.negated_lows = []
+        self.suspect_fills = []
 
         self.goal = Goal()
         self.trade = None
-        self.ending = SignalEnd()
-        self.routed_to = 0
+        self.signal_end = SignalEnd()
+        self.routed_index = 0
         self.deferral = None
         self.pending = PendingApprovals()
         self.orders = Orders()
@@ -122,7 +122,7 @@ class InstrumentState:
     @property
     def routed_listing(self) -> InstrumentState:
         """The venue listing to which this symbol's orders are currently routed."""
-        return self.listings[self.primary.routed_to]
+        return self.listings[self.primary.routed_index]
 
     @property
     def is_shortable(self) -> bool:

@@ -12,22 +12,22 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 
 
-def roll(desk: Desk, future: InstrumentState) -> None:
+def advance_roll(desk: Desk, future: InstrumentState) -> None:
     """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
     successor = desk.instruments.get(future.spec.roll_to)
     # A roll is under way only while the old contract is expiring and the next one still waits for it.
     if not (successor and EXPIRING in future.restrictions and NOT_CURRENT in successor.restrictions):
         return
-    if timetable.is_left(desk, future):
+    if timetable.has_left_contract(desk, future):
         conversions.finish_roll(desk, future, successor)
-        timetable.follow_timetable(desk, successor)
+        timetable.apply_timetable(desk, successor)
         agenda.mark_dirty(desk, successor)
     else:
         conversions.begin_roll(future)
 
 
-def roll_into(desk: Desk, successor: InstrumentState) -> None:
+def advance_roll_into(desk: Desk, successor: InstrumentState) -> None:
     """Let the expiring contract hand on its goal before the next one is decided, whichever name sorts first."""
     future = desk.predecessors[successor.name]
-    timetable.follow_timetable(desk, future)
-    roll(desk, future)
+    timetable.apply_timetable(desk, future)
+    advance_roll(desk, future)

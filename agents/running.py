@@ -193,7 +193,7 @@ def unbooked_quantities(desk: Desk) -> dict[str, Decimal | None]:
     The venue's position may exceed the book's by that much. It is None where the quantity of such a fill is unknown.
     """
     quantities_by_instrument: dict[str, list[Decimal | None]] = {}
-    for doubt in desk.breakers.doubts.values():
+    for doubt in desk.breakers.position_doubts.values():
         quantities_by_instrument.setdefault(doubt.key, []).append(doubt.quantity)
 
     return {

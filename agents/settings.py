@@ -47,7 +47,7 @@ def with_new_settings(old_desk: Desk, book: Book) -> Desk:
         for name in sorted(removed_instruments):
             agenda.forget(desk, name)
             auctions.forget(desk, name)
-            board.suspend(desk, old_desk.instruments[name])
+            board.suspend_breakers(desk, old_desk.instruments[name])
 
         # The cash and the limits come first, because goals are sized by them.
         accounts.on_settings(desk, old_book)
@@ -59,7 +59,7 @@ def with_new_settings(old_desk: Desk, book: Book) -> Desk:
             if instrument.name in old_desk.instruments:
                 _adapt_instrument(desk, instrument, old_book)
             else:
-                board.reopen(desk, instrument)
+                board.restore_breakers(desk, instrument)
         conversions.find_trading_listings(desk)
         reviews.rescale_weights(desk)
 

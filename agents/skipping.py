@@ -66,7 +66,7 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     is_exchange_rate = instrument.index in desk.rates.converted_by
     is_in_roll_chain = instrument.spec.roll_to or instrument.name in desk.predecessors
     # The next tick also ends the valuation of a new position at its fill price.
-    is_valued_at_fill = instrument.markup.multiple != 1.0
+    is_valued_at_fill = instrument.fill_markup.multiple != 1.0
     has_watched_bar_closed = market.bars >= instrument.watched_bar
     if is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed:
         return QuietRange()
@@ -129,7 +129,7 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     quiet_count = int(needs_step.argmax()) if needs_step.any() else len(ticks)
     if quiet_count > 0 and desk.watches_losses:
         equity_changes = _equity_changes(desk, prices, rows_by_instrument)
-        quiet_count = losses.follow_ticks(desk, equity_changes[:quiet_count], ticks.observed_at[:quiet_count])
+        quiet_count = losses.apply_ticks(desk, equity_changes[:quiet_count], ticks.observed_at[:quiet_count])
     if quiet_count == 0:
         return lo
 
@@ -176,7 +176,7 @@ def _equity_changes(desk: Desk, prices: Floats, rows_by_instrument: dict[Instrum
     """Return by how much each tick changes the book's equity: the price's change times the position."""
     changes = np.zeros(len(prices))
     for instrument, rows in rows_by_instrument.items():
-        equity_per_point = desk.breakers.units.get(instrument.name)
+        equity_per_point = desk.breakers.equity_per_point.get(instrument.name)
         if equity_per_point and instrument.name in desk.active:
             tick_prices = prices[rows]
             previous_prices = np.concatenate(([instrument.market.price], tick_prices[:-1]))
@@ -195,7 +195,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
     if desk.book.breakers.max_move_pct:
         # A tick cannot have occurred after it was observed, whatever its source's clock says.
         times = np.minimum(ticks.occurred_at, ticks.observed_at)[rows]
-        markets.follow_ticks(desk, instrument, prices, times)
+        markets.record_ticks(desk, instrument, prices, times)
 
 
 # Bars

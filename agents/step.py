@@ -187,7 +187,7 @@ def decide(desk: Desk) -> None:
         desk.bars_due_at = 0
         agenda.ring_timers(desk)
         run_book_timers(desk)
-    if desk.now >= desk.awaited.overdue_at:
+    if desk.now >= desk.awaited_answers.overdue_at:
         breakers.on_silent_strategy(desk)
 
     # 3. Each instrument gets its exits and stops, and loses the orders that it no longer wants.
@@ -259,15 +259,15 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
 def update_goal(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool) -> None:
     """Update an instrument's restrictions, and then its wanted position, for the current time, prices and vote."""
     instrument.stop_watching()  # each stage says again which prices it needs to see
-    if desk.scheduled:
+    if desk.auction_targets:
         goals.on_auction(desk, instrument)
     if instrument.name in desk.predecessors:
-        rolls.roll_into(desk, instrument)
+        rolls.advance_roll_into(desk, instrument)
 
     breakers.on_decision(desk, instrument)
     goals.on_restrictions(desk, instrument)
     if instrument.spec.roll_to:
-        rolls.roll(desk, instrument)
+        rolls.advance_roll(desk, instrument)
 
     goals.on_decision(desk, instrument, is_up_to_date=is_up_to_date)
     risk.on_decision(desk, instrument)
@@ -322,7 +322,7 @@ def is_goal_current(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's goal is up to date: no backlog, late bar or answer of the strategy is pending."""
     if desk.now < desk.breakers.catching_up_until or desk.bars_due_at:
         return False
-    return not (desk.awaited.unanswered and breakers.is_answer_awaited(desk, instrument))
+    return not (desk.awaited_answers.unanswered and breakers.is_answer_awaited(desk, instrument))
 
 
 def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
@@ -337,7 +337,7 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an exit may be sent although the book still waits for a backlog, a bar or an answer."""
     # No later target could take back an operator's exit, that of a restriction, or the rest of a stopped position.
     is_ended = instrument.trade is not None and instrument.trade.ended_by is not None
-    if is_ended or instrument.goal.request or desk.restriction_on(instrument, "close"):
+    if is_ended or instrument.goal.is_manual or desk.restriction_on(instrument, "close"):
         return True
 
     # A rule's exit needs only the bar of its instrument. Entries need all bars, because they are sized by the whole
@@ -381,4 +381,4 @@ def next_deadline(desk: Desk) -> int:
     deadline = desk.bars_due_at or min(first_timer_at, desk.memory.lessons.due)
     if desk.has_voters:
         deadline = min(deadline, desk.voting.due, desk.rollout.due)
-    return max(min(deadline, desk.awaited.overdue_at), desk.now)
+    return max(min(deadline, desk.awaited_answers.overdue_at), desk.now)

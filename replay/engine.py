@@ -385,8 +385,8 @@ class Engine:
         if self._awaits_own_exit():
             return self._sees_opens
         if len(desk.instrument_list) > 1:
-            return self._sees_opens and bool(desk.dirty or desk.waiting or desk.scheduled or desk.has_voters)
-        return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
+            return self._sees_opens and bool(desk.dirty or desk.waiting or desk.auction_targets or desk.has_voters)
+        return bool(desk.auction_targets) and desk.bar_s >= DAY_S and self._sees_opens
 
     def _awaits_own_exit(self) -> bool:
         return any(map(awaits_exit_before_reentry, map(self.desk.instruments.__getitem__, self.desk.active)))
@@ -413,7 +413,7 @@ class Engine:
             return
         self._run_until(until, PAUSE_RANK)
 
-        if desk.scheduled or awaits_exits(desk) or self._awaits_own_exit():
+        if desk.auction_targets or awaits_exits(desk) or self._awaits_own_exit():
             self._push(self.exchange.on_opens(self._rows_until(frame, lo, end), desk.now, until))
 
     def _rows_until(self, frame: Frame, lo: int, at: int) -> Iterator[tuple[Frame, int]]:

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions
-from quorum.agents.goals.progress import size_again
+from quorum.agents.goals.progress import reset_entry_sizes
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.state.breakers import Restriction
+from quorum.agents.state.breakers import RepeatedBreach, Restriction
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured
@@ -43,7 +43,9 @@ def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | N
 
     scope = instrument or desk.breakers
     if is_open(desk, name, instrument):
-        scope.restrictions[name] = replace(scope.restrictions[name], last_breach=(_resets_at(desk, name), float(value)))
+        scope.restrictions[name] = replace(
+            scope.restrictions[name], repeated_breach=RepeatedBreach(_resets_at(desk, name), float(value))
+        )
     else:
         scope.breaches[name] = max(float(value), scope.breaches.get(name, 0.0))
         _mark_dirty(desk, instrument)
@@ -55,7 +57,7 @@ def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
     The percentage is always taken of the full window. Otherwise a failure at the very start would count as 100 %.
     """
     if desk.book.breakers.limit(name):
-        latest = desk.breakers.samples.setdefault(name, [])
+        latest = desk.breakers.recent_outcomes.setdefault(name, [])
         window = desk.book.breakers.rate_window
         latest.append(is_bad)
         del latest[:-window]
@@ -102,7 +104,7 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
         covered = instrument.listings if instrument else desk.instrument_list
         for each in covered:
             cancel_entries(desk, each, name)
-            size_again(each)
+            reset_entry_sizes(each)
 
 
 def halt(desk: Desk, key: str, problem: str) -> None:
@@ -115,7 +117,7 @@ def halt(desk: Desk, key: str, problem: str) -> None:
         _trip(desk, "invariant", None, NEVER)
 
 
-def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
+def block_entries(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
     """Block all entries until a given time, with a circuit breaker that is tripped directly and has no threshold.
 
     If that breaker is already in force, the later end applies.
@@ -138,7 +140,7 @@ def lift(desk: Desk, name: str) -> None:
     agenda.mark_all_dirty(desk)
 
 
-def tripped(desk: Desk) -> list[str]:
+def open_breaker_names(desk: Desk) -> list[str]:
     """Return the names of the breakers that are open, on the whole book or on any instrument."""
     names = set()
     for restrictions in desk.breakers.restrictions, *(instrument.restrictions for instrument in desk.instrument_list):
@@ -153,11 +155,11 @@ def lift_all(desk: Desk) -> None:
         for name, restriction in list(restrictions.items()):
             if restriction.source == "breaker":
                 reset(desk, name, instrument, "operator")
-                desk.breakers.samples.pop(name, None)
+                desk.breakers.recent_outcomes.pop(name, None)
             elif restriction.source == "operator":
                 lift(desk, name)
 
-    desk.breakers.doubts.clear()  # an operator resumes only after comparing the book with the venue
+    desk.breakers.position_doubts.clear()  # an operator resumes only after comparing the book with the venue
     desk.breakers.suspended.clear()
 
 
@@ -187,7 +189,7 @@ def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str
     """Reset a tripped circuit breaker, which lifts its restriction on trading."""
     response = (instrument or desk.breakers).restrictions.pop(name).response
     if name == "drawdown":  # a flat book would never get back within the limit
-        desk.breakers.peak = desk.breakers.equity
+        desk.breakers.peak_equity = desk.breakers.equity
 
     _await_next_auction(desk, instrument)
     key = _mark_dirty(desk, instrument)
@@ -211,7 +213,7 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
             continue
 
         # A breach during the cooldown extends it, unless the limit has since been raised or turned off.
-        extended_until, value = restriction.last_breach
+        extended_until, value = restriction.repeated_breach
         if extended_until > desk.now and value > (settings.limit(name) or inf):
             _trip(desk, name, instrument, extended_until, value)
         elif restriction.response == "close" and _is_closing(desk, instrument):
@@ -227,7 +229,7 @@ def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
     return any(each.position_with_entries(1) or each.position_with_entries(-1) for each in covered)
 
 
-def suspend(desk: Desk, instrument: InstrumentState) -> None:
+def suspend_breakers(desk: Desk, instrument: InstrumentState) -> None:
     """Remember the tripped circuit breakers of an instrument that is removed from the book, in case it is added again.
 
     Meanwhile the log shows them as reset.
@@ -240,12 +242,12 @@ def suspend(desk: Desk, instrument: InstrumentState) -> None:
             )
 
 
-def reopen(desk: Desk, instrument: InstrumentState) -> None:
+def restore_breakers(desk: Desk, instrument: InstrumentState) -> None:
     """Restore the circuit breakers that were tripped when an instrument was removed from the book,
     unless they expired.
     """
     for name, restriction in desk.breakers.suspended.pop(instrument.name, {}).items():
-        extended_until, _ = restriction.last_breach
+        extended_until, _ = restriction.repeated_breach
         until = max(restriction.until, extended_until)
         if until > desk.now:
             _trip(desk, name, instrument, until, reason="it was open when the instrument was removed")

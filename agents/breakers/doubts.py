@@ -7,7 +7,7 @@ from decimal import Decimal
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
-from quorum.agents.state.breakers import Doubt
+from quorum.agents.state.breakers import PositionDoubt
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.codec import checksum_of
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
@@ -21,32 +21,32 @@ def halt_for_unbooked(desk: Desk, event: Booking, problem: str) -> None:
     """Halt the book because a fill or a payment is kept out of its accounts."""
     board.halt(desk, event.key, f"{event.id} was not booked, because {problem}")
     if not isinstance(event, FundingPaid):
-        _remember(desk, f"{event.id}/{checksum_of(event)}", Doubt(event.key, _change_of(event)))
+        _remember(desk, f"{event.id}/{checksum_of(event)}", PositionDoubt(event.key, _change_of(event)))
 
 
 def record_difference(desk: Desk, event: DifferenceFound) -> None:
     """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
     if event.halts and event.about in ("position", "trades", "forgery"):
-        _remember(desk, event.id, Doubt(event.key, event.unbooked, event.cause))
+        _remember(desk, event.id, PositionDoubt(event.key, event.unbooked, event.cause))
 
 
 def settle(desk: Desk, event: Booking) -> None:
     """Drop the doubts about a refused fill that its executor has corrected and sent again."""
     if isinstance(event, FundingPaid):
         return
-    doubts = desk.breakers.doubts
+    doubts = desk.breakers.position_doubts
     for name, doubt in list(doubts.items()):
-        if doubt.fill == event.id and doubt.quantity in (None, _change_of(event)):
+        if doubt.fill_id == event.id and doubt.quantity in (None, _change_of(event)):
             del doubts[name]
 
 
-def _remember(desk: Desk, name: str, doubt: Doubt) -> None:
+def _remember(desk: Desk, name: str, doubt: PositionDoubt) -> None:
     """Keep a doubt under a name that follows from its content, so that a fill which is sent again counts once."""
-    doubts = desk.breakers.doubts
+    doubts = desk.breakers.position_doubts
     if name in doubts or len(doubts) < MAX_DOUBTS:
         doubts[name] = doubt
     else:
-        doubts[""] = Doubt(desk.book.name)
+        doubts[""] = PositionDoubt(desk.book.name)
 
 
 def _change_of(event: OrderFilled | PositionAdjusted) -> Decimal:

@@ -6,6 +6,7 @@ The checks return a description of the problem, or an empty string if there is n
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
+from quorum.agents.state.breakers import SuspectFill
 from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
@@ -77,7 +78,7 @@ def doubt_price(instrument: InstrumentState, fill: OrderFilled, order: Order) ->
 
     # Where one bar opens as the last one closes, a fill at that time belongs to the next bar. So it counts 1 ns later.
     is_at_next_open = fill.occurred_at == instrument.market.priced_at
-    instrument.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
+    instrument.suspect_fills.append(SuspectFill(fill.occurred_at + is_at_next_open, price))
 
 
 def check_doubted_fills(desk: Desk, instrument: InstrumentState) -> None:
@@ -87,17 +88,19 @@ def check_doubted_fills(desk: Desk, instrument: InstrumentState) -> None:
     low, high = sorted((market.price, market.price_before or market.price))
     unexplained = [
         (filled_at, price)
-        for filled_at, price in instrument.doubted_fills
+        for filled_at, price in instrument.suspect_fills
         if not (low <= price <= high or _fits_recent_prices(instrument, price))
     ]
 
     # A fill is reported before the bar in which it happened, so on bars it stays flagged until that bar has arrived.
     has_bars = market.row is not None and market.row[0] == BAR
-    instrument.doubted_fills = [(at, price) for at, price in unexplained if has_bars and at > market.priced_at]
-    if instrument.doubted_fills:
+    instrument.suspect_fills = [
+        SuspectFill(at, price) for at, price in unexplained if has_bars and at > market.priced_at
+    ]
+    if instrument.suspect_fills:
         instrument.watch_next_price()
 
-    wrong = [price for at, price in unexplained if (at, price) not in instrument.doubted_fills]
+    wrong = [price for at, price in unexplained if (at, price) not in instrument.suspect_fills]
     if wrong:
         board.halt(desk, instrument.name, f"an order filled at {wrong[0]:g} while the price was {market.price:g}")
 
@@ -191,7 +194,7 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
     """
     is_missed = has_expired and not ended.has_filled
     ordered = instrument.orders.lots[ended.id].ordered_quantity
-    if instrument.goal.request and is_missed:
+    if instrument.goal.is_manual and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
     if reason.startswith(DECLINED) and not ended.is_canceling:
         return f"an entry of {ended.open_quantity:f} is dropped, because {reason.removeprefix(DECLINED)}"

@@ -5,7 +5,7 @@ from numpy.typing import NDArray
 
 from quorum.agents import agenda
 from quorum.agents.breakers import board
-from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
+from quorum.agents.breakers.windows import SLOTS, add_to_window, fall_pct, window_max
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
@@ -43,17 +43,17 @@ def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     slot = ended_at // slot_ns
 
     # The window keeps only maxima, so its lows are negated.
-    top = max(highest(instrument.highs, slot), high)
-    bottom = min(-highest(instrument.lows, slot), first)
+    top = max(window_max(instrument.recent_highs, slot), high)
+    bottom = min(-window_max(instrument.negated_lows, slot), first)
 
     # A bar's high and low count from its start, and its close from its end.
     if kind == BAR:
         length_ns = int(values[5])
         first_slot = (ended_at - length_ns) // slot_ns
-        remember(instrument.highs, first_slot, high)
-        remember(instrument.lows, first_slot, -low)
-    remember(instrument.highs, slot, close)
-    remember(instrument.lows, slot, -close)
+        add_to_window(instrument.recent_highs, first_slot, high)
+        add_to_window(instrument.negated_lows, first_slot, -low)
+    add_to_window(instrument.recent_highs, slot, close)
+    add_to_window(instrument.negated_lows, slot, -close)
 
     fall = fall_pct(low, top)
     rise = -fall_pct(high, bottom)
@@ -68,22 +68,22 @@ def may_be_fast(instrument: InstrumentState, prices: Floats, most_pct: float) ->
     """
     tops = np.maximum.accumulate(prices)
     bottoms = np.minimum.accumulate(prices)
-    if instrument.highs:
-        tops = np.maximum(tops, instrument.highs[0][1])  # a window's first value is its highest
-        bottoms = np.minimum(bottoms, -instrument.lows[0][1])
+    if instrument.recent_highs:
+        tops = np.maximum(tops, instrument.recent_highs[0][1])  # a window's first value is its highest
+        bottoms = np.minimum(bottoms, -instrument.negated_lows[0][1])
     most = 0.999 * most_pct / 100  # with a margin for rounding
     return (tops - prices >= most * tops) | (prices - bottoms >= most * bottoms)
 
 
-def follow_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
+def record_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
     """Add many ticks to the window as `_move_pct` would, one slot at a time. None of them may be a fast move."""
     slots = times // _slot_ns(desk)
     # These are the indices at which a new slot begins. Only each slot's extreme is kept.
     firsts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
-    for peaks, values in (instrument.highs, prices), (instrument.lows, -prices):
+    for peaks, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):
         for slot, peak in zip(slots[firsts].tolist(), np.maximum.reduceat(values, firsts).tolist(), strict=True):
-            highest(peaks, slot)  # drops what has left the window
-            remember(peaks, slot, peak)
+            window_max(peaks, slot)  # drops what has left the window
+            add_to_window(peaks, slot, peak)
 
 
 def _slot_ns(desk: Desk) -> int:
@@ -92,13 +92,13 @@ def _slot_ns(desk: Desk) -> int:
 
 def forget_moves(instrument: InstrumentState) -> None:
     """Clear the recent highs and lows of the fast-move breaker, so that it starts again from the next price."""
-    instrument.highs = []
-    instrument.lows = []
+    instrument.recent_highs = []
+    instrument.negated_lows = []
 
 
 def adjust_moves(instrument: InstrumentState, factor: float) -> None:
     """Adjust the fast-move breaker's recent prices for a split or a dividend, so that it does not see a crash."""
-    for peaks in instrument.highs, instrument.lows:
+    for peaks in instrument.recent_highs, instrument.negated_lows:
         peaks[:] = [(slot, price * factor) for slot, price in peaks]
 
 

@@ -132,8 +132,8 @@ def on_timer(desk: Desk) -> None:
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """Update the restrictions on one instrument: those of its calendar and expiry, and its own circuit breakers."""
     if instrument.has_timetable:
-        timetable.follow_timetable(desk, instrument)
-    if instrument.doubted_fills:
+        timetable.apply_timetable(desk, instrument)
+    if instrument.suspect_fills:
         faults.check_doubted_fills(desk, instrument)
     if limit_s := desk.book.breakers.max_data_gap_s:
         markets.measure_silence(desk, instrument, limit_s)
@@ -153,7 +153,7 @@ def allows_booking(desk: Desk, event: Booking) -> bool:
     problem = faults.unbookable(desk, instrument, event) if instrument else "the book does not trade that"
     if problem:
         doubts.halt_for_unbooked(desk, event, problem)
-    elif desk.breakers.doubts:
+    elif desk.breakers.position_doubts:
         doubts.settle(desk, event)
     return not problem
 
@@ -246,7 +246,7 @@ def on_settings(desk: Desk, old: Book) -> None:
     """Forget the counts of breakers that are now off, and move the baselines of losses. An open breaker stays open."""
     state = desk.breakers
     settings = desk.book.breakers
-    state.samples = {name: each for name, each in state.samples.items() if settings.limit(name)}
+    state.recent_outcomes = {name: each for name, each in state.recent_outcomes.items() if settings.limit(name)}
     state.streaks = {name: each for name, each in state.streaks.items() if settings.limit(name)}
     losses.adapt(desk, old)
 

@@ -13,7 +13,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 _FLAT = Restriction("calendar", "close")
 
 
-def follow_timetable(desk: Desk, instrument: InstrumentState) -> None:
+def apply_timetable(desk: Desk, instrument: InstrumentState) -> None:
     """Set or lift the scheduled reasons to keep an instrument flat, and set a timer for the next change."""
     spec = instrument.spec
     if spec.kept_flat:
@@ -23,7 +23,7 @@ def follow_timetable(desk: Desk, instrument: InstrumentState) -> None:
     if spec.expiry:
         _follow_expiry(desk, instrument)
     if desk.book.strategy.flat_before_close_min:
-        start, end = flat_span(desk, instrument)
+        start, end = flat_period(desk, instrument)
         is_ending = desk.now >= start
         keep_flat(instrument, DAY_IS_ENDING, is_on=is_ending)
         agenda.set_timer(desk, end if is_ending else start, instrument)
@@ -41,13 +41,13 @@ def _follow_expiry(desk: Desk, future: InstrumentState) -> None:
     """Keep a future flat until the book has left the contract before it, and again from its own day to close."""
     spec = future.spec
     before = desk.predecessors.get(future.name)
-    keep_flat(future, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
+    keep_flat(future, NOT_CURRENT, is_on=before is not None and not has_left_contract(desk, before))
     if desk.now < spec.closes_at:
         agenda.set_timer(desk, spec.closes_at, future)
         return
 
     keep_flat(future, EXPIRING)
-    if future.orders.working and desk.now < spec.expires_at:  # from then on they cannot fill; see `is_left`
+    if future.orders.working and desk.now < spec.expires_at:  # from then on they cannot fill; see `has_left_contract`
         agenda.set_timer(desk, spec.expires_at, future)
 
 
@@ -59,7 +59,7 @@ def keep_flat(instrument: InstrumentState, reason: str, *, is_on: bool = True) -
         instrument.restrictions.pop(reason, None)
 
 
-def is_left(desk: Desk, future: InstrumentState) -> bool:
+def has_left_contract(desk: Desk, future: InstrumentState) -> bool:
     """Return whether the book is out of an expiring future: it is due to be closed, and no position or
     entry is left.
     """
@@ -69,7 +69,7 @@ def is_left(desk: Desk, future: InstrumentState) -> bool:
     return is_due and not (future.position_with_entries(1) or future.position_with_entries(-1))
 
 
-def flat_span(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
+def flat_period(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
     """Return the current or next period around a day's close in which `flat_before_close_min` forbids positions."""
     minutes = desk.book.strategy.flat_before_close_min
     # The period lasts a little beyond the close, because the day's last live bar arrives after it.

@@ -6,12 +6,12 @@ and it stays small however many ticks arrive. For the lowest value, keep the neg
 
 from math import inf
 
-from quorum.agents.state.breakers import Peaks
+from quorum.agents.state.breakers import RollingMax
 
 SLOTS = 60
 
 
-def remember(peaks: Peaks, slot: int, value: float) -> None:
+def add_to_window(peaks: RollingMax, slot: int, value: float) -> None:
     """Add a value to a rolling maximum. A value with an older time slot than the last is put into the newest slot."""
     if peaks and peaks[-1][0] > slot:
         slot = peaks[-1][0]
@@ -22,12 +22,12 @@ def remember(peaks: Peaks, slot: int, value: float) -> None:
         peaks.append((slot, value))
 
 
-def has_as_high(peaks: Peaks, slot: int, value: float) -> bool:
+def has_as_high(peaks: RollingMax, slot: int, value: float) -> bool:
     """Return whether adding a value would leave a rolling maximum unchanged, because its time slot has one as high."""
     return bool(peaks) and peaks[-1][0] == slot and peaks[-1][1] >= value
 
 
-def highest(peaks: Peaks, slot: int) -> float:
+def window_max(peaks: RollingMax, slot: int) -> float:
     """Return the maximum of the rolling window that ends at time slot `slot`, and drop older values."""
     while peaks and peaks[0][0] < slot - SLOTS:
         del peaks[0]

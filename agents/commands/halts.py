@@ -41,7 +41,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     # A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
     restrictions = desk.breakers.restrictions
     is_only_paused = "paused" in restrictions and "kill switch" not in restrictions
-    open_breakers = board.tripped(desk)
+    open_breakers = board.open_breaker_names(desk)
     if is_only_paused and open_breakers:
         board.lift(desk, "paused")
         names = ", ".join(open_breakers)
@@ -57,7 +57,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     board.lift_all(desk)
 
     # A silent strategy gets its full time to answer again, and one that a wrong epoch has locked out is heard again.
-    strategy.wait_again(desk)
+    strategy.restart_timeout(desk)
     sources.forget_epoch(desk)
 
     desk.alert("info", text)
@@ -81,7 +81,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
     # Working entries are canceled, so that those still wanted are sized and checked again under the new limits.
     for instrument in desk.instrument_list:
         orders.cancel_entries(desk, instrument, "new limits")
-        progress.size_again(instrument)
+        progress.reset_entry_sizes(instrument)
     reviews.rescale_weights(desk)
     agenda.mark_all_dirty(desk)
 

@@ -46,7 +46,7 @@ def on_request(desk: Desk, request: TradeRequested) -> None:
 
     # While a future is being rolled into this contract, the position to close is still in the earlier one.
     earlier = desk.predecessors.get(instrument.name)
-    if request.target == "flat" and earlier and earlier.trade and earlier.trade.rolled:
+    if request.target == "flat" and earlier and earlier.trade and earlier.trade.pending_roll:
         instrument = earlier
     _start_if_allowed(desk, instrument, request, confirmation=None)
 
@@ -139,15 +139,15 @@ def _start_if_allowed(
     else:
         goes_ahead = _review_entry(desk, instrument, request, confirmation)
     if not goes_ahead:
-        manual.use_goal(instrument, old_goal, old_trade)
+        manual.set_goal_and_trade(instrument, old_goal, old_trade)
         return
 
     # What the old goal still waits for is rejected in that goal's name, so it is put back for a moment.
     new_goal = instrument.goal
-    manual.use_goal(instrument, old_goal, instrument.trade)
+    manual.set_goal_and_trade(instrument, old_goal, instrument.trade)
     _reject_unsent(desk, instrument, Rejection("a newer proposal takes its place"))
     approvals.cancel_all(desk, instrument, "a newer proposal takes its place")
-    manual.use_goal(instrument, new_goal, instrument.trade)
+    manual.set_goal_and_trade(instrument, new_goal, instrument.trade)
 
     # The entry goes through risk again at the next decision, which must not ask the person a second time.
     if confirmation and new_goal.entries:
@@ -310,7 +310,7 @@ def on_withdrawal(desk: Desk, withdrawal: TradeWithdrawn) -> None:
 
         # The request may have become the goal. What has filled of it stays as a position.
         goal = instrument.goal
-        is_goal = goal.request == withdrawal.request
+        is_goal = goal.request_id == withdrawal.request
         if is_goal and any(leg.quantity > instrument.position_on(leg.side) for leg in goal.entries):
             _reject_unsent(desk, instrument, rejection)
             progress.drop_entries(instrument)
@@ -325,14 +325,14 @@ def on_withdrawal(desk: Desk, withdrawal: TradeWithdrawn) -> None:
 def _reject_unsent(desk: Desk, instrument: InstrumentState, rejection: Rejection) -> None:
     """Log a rejection if the goal is a manual trade that has no order yet, so that its request gets an answer."""
     goal = instrument.goal
-    if not goal.request:
+    if not goal.is_manual:
         return
 
     # An unsent `flat` shows as a missing exit, and any other unsent request as a missing entry.
     if goal.side == 0 and _lacks_exit(desk, instrument):
         params = OrderParams("exit", -sign(instrument.position.quantity))
         proposal = proposals.propose_exit(desk, instrument, params)
-        decisions.log_rejection(desk, instrument, proposal.id, rejection, goal.request)
+        decisions.log_rejection(desk, instrument, proposal.id, rejection, goal.request_id)
     missing_entries, _ = compare_entries(instrument)
     for entry in missing_entries:
         decisions.log_rejected_entry(desk, entry, rejection)

@@ -13,15 +13,15 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a flat instrument needs a new signal to enter again, as after its last trade was stopped out."""
     signal = instrument.signal
     listing = instrument.routed_listing
-    if listing.goal.request or listing.position_with_entries(1) or listing.position_with_entries(-1):
+    if listing.goal.is_manual or listing.position_with_entries(1) or listing.position_with_entries(-1):
         return False
 
     # There are two locks: a book that needs a vote for each entry awaits a new one, or the strategy's target is locked
     # out until the strategy changes sides.
     needs_votes = desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
     awaits_vote = needs_votes and signal.locked_side != 0
-    is_target_locked_out = signal.stated is not None and signal.stated.is_locked_out
-    has_signal_ended = listing.ending.side != 0
+    is_target_locked_out = signal.latest_target is not None and signal.latest_target.is_locked_out
+    has_signal_ended = listing.signal_end.side != 0
     return awaits_vote or (is_target_locked_out and has_signal_ended)
 
 
@@ -43,12 +43,12 @@ def _why_not_unlockable(desk: Desk, instrument: InstrumentState | None, command:
         return unknown_instrument_message(desk, command.instrument)
     if is_old(command):  # it could lift the lock of a later stop
         return TOO_OLD
-    if instrument.goal.request:
+    if instrument.goal.is_manual:
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
 
     # A reversal whose entry was rejected is locked out although the old position is still open.
     listing = instrument.routed_listing
-    signal_end = listing.ending
+    signal_end = listing.signal_end
     is_reversal_locked = signal_end.why == "refused" and listing.position_on(-signal_end.side) != 0
     if is_reversal_locked or is_locked(desk, instrument):
         return ""

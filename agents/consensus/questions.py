@@ -260,7 +260,7 @@ def ask_before_entries(desk: Desk) -> None:
 
 def _unfilled_signal_id(instrument: InstrumentState) -> str:
     """Return the id of the strategy's signal if that calls for a position which is not yet open, and otherwise ""."""
-    signal = instrument.signal.stated
+    signal = instrument.signal.latest_target
     if signal is None or signal.is_locked_out or signal.side == 0:
         return ""
     has_position = sign(instrument.routed_listing.position.quantity) == signal.side

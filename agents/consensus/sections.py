@@ -164,7 +164,7 @@ def _strategy_opinion(book: Book, instrument: InstrumentState) -> str:
     """Return the side that the strategy wants, for a prompt: `long`, `short`, `flat` or `undecided`."""
     # The user's own code, or another program, has sent its side. A side that the book has given up counts as flat.
     if book.strategy.code or book.strategy.rule == "external":
-        signal = instrument.signal.stated
+        signal = instrument.signal.latest_target
         if not signal:
             return "undecided"
         return "flat" if signal.is_locked_out else _SIDE_NAMES[signal.side]

@@ -11,22 +11,22 @@ from msgspec.structs import asdict, replace
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import missed
-from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
+from quorum.agents.goals.sizer import is_too_small, keepable_position, present_size, size_entries, whole_lots
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.goals import Goal, GoalSource, SizedLeg, StatedReason, StatedTarget
+from quorum.agents.state.goals import Goal, GoalSource, ReceivedTarget, SizedLeg, TradeReason
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Leg, Levels, Target
 from quorum.schemas.fields import MIN_PRICE
 
-SAME = 1e-9
+SIZE_TOLERANCE = 1e-9
 """Sizes that differ by less are the same."""
-PERCENTS = 100 * MIN_PRICE, 99.999999
+LEVEL_PCT_RANGE = 100 * MIN_PRICE, 99.999999
 """The least and the greatest distance of a level that lies below the price, in percent."""
 _SIZE = attrgetter("size")
 
 
-def contradiction(legs: tuple[Leg, ...]) -> str:
+def why_legs_invalid(legs: tuple[Leg, ...]) -> str:
     """Return why the orders (legs) that a strategy asks for are invalid together, or an empty string if
     they are valid.
     """
@@ -69,7 +69,7 @@ def _wrong_levels(levels: Levels, size: float) -> str:
         return "a level both as a price and in percent; give one of them"
 
     # Only a long position's take-profit may be more than 100 % away.
-    least, most = PERCENTS
+    least, most = LEVEL_PCT_RANGE
     ceilings = {"stop_pct": most, "trail_pct": most, "take_profit_pct": most if size < 0.0 else 10_000}
     for name, highest in ceilings.items():
         percent = getattr(levels, name)
@@ -78,7 +78,7 @@ def _wrong_levels(levels: Levels, size: float) -> str:
     return ""
 
 
-def with_levels_of(earlier: Target, target: Target) -> Target:
+def with_inherited_levels(earlier: Target, target: Target) -> Target:
     """Return `target` with the stop and take-profit of an `earlier` one that it replaces, where it states none."""
     # The earlier levels are those of the leg that would have traded first: at the market, or else the smallest.
     with_levels = [leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size)]
@@ -97,7 +97,7 @@ def with_levels_of(earlier: Target, target: Target) -> Target:
 
 
 def adopt(
-    desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal, source: GoalSource = "strategy"
+    desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal, source: GoalSource = "strategy"
 ) -> None:
     """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
     target = stated.target
@@ -106,7 +106,7 @@ def adopt(
     # A live book alerts if the change of side ends an entry that never filled.
     if desk.is_live and side != instrument.goal.side and source != "operator":
         missed.report_unreached(desk, instrument, "the signal has ended first")
-    reason = StatedReason(target.reason, stated.stated_at, stated.cause if source == "vote" else stated.vote)
+    reason = TradeReason(target.reason, stated.received_at, stated.cause if source == "vote" else stated.vote_id)
     goal = Goal(target, stated.cause, stated.unit, side, source=source, timing=stated.timing, reason=reason)
     old = _begin_goal(desk, instrument, goal, equity)
 
@@ -128,7 +128,7 @@ def adopt(
         _add_resting_legs(desk, instrument, resting, old)
 
     # To keep a position that is between two futures contracts, its roll must still enter.
-    if instrument.trade and instrument.trade.rolled and goal.max_quantity:
+    if instrument.trade and instrument.trade.pending_roll and goal.max_quantity:
         goal.market_leg = goal.market_leg or old.market_leg
     size_entries(desk, instrument, equity)
     agenda.mark_dirty(desk, instrument)
@@ -140,13 +140,13 @@ def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Dec
     instrument.goal = goal
     if goal.side == old.side:
         goal.levels = old.levels
-        goal.new_levels = old.new_levels
+        goal.pending_levels = old.pending_levels
 
     if trade := instrument.trade:
         # The exit will quote the reason of the target that left the position, even if newer ones follow.
         if trade.side != goal.side:
             if old.side == trade.side and not trade.ended_by:
-                trade.left_for = goal.reason
+                trade.exit_reason = goal.reason
             if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
                 instrument.trade = None
 
@@ -157,8 +157,8 @@ def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Dec
         if goal.full_quantity != old.full_quantity:
             trade.size = present_size(desk, instrument, equity) or trade.size
 
-    goal.max_quantity = kept(instrument, goal.side).quantity
-    goal.timed_side = goal.side
+    goal.max_quantity = keepable_position(instrument, goal.side).quantity
+    goal.time_limit_side = goal.side
     return old
 
 
@@ -174,7 +174,7 @@ def _go_on_reducing(instrument: InstrumentState, old: Goal) -> None:
     if was_reducing:
         goal.max_quantity = old.max_quantity
         goal.market_leg = old.market_leg
-    elif trade and old.target and not (trade.rolled or trade.ended_by) and _has_left(old.target, trade.side):
+    elif trade and old.target and not (trade.pending_roll or trade.ended_by) and _has_left(old.target, trade.side):
         trade.ended_by = "target"
         goal.max_quantity = ZERO
 
@@ -192,13 +192,13 @@ def _side_of(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
 
     # No leg names a side, so the goal keeps its own for as long as it wants a position that it holds.
     side = instrument.goal.side
-    return side if instrument.goal.max_quantity and kept(instrument, side).quantity else 0
+    return side if instrument.goal.max_quantity and keepable_position(instrument, side).quantity else 0
 
 
 def set_levels(goal: Goal, levels: Levels | None) -> None:
     """Set a new stop or take-profit for the whole wanted position. A level that is left out keeps its value."""
     if levels:
-        goal.levels, goal.new_levels = levels.over(goal.levels), levels.over(goal.new_levels)
+        goal.levels, goal.pending_levels = levels.over(goal.levels), levels.over(goal.pending_levels)
 
 
 # The leg without a price
@@ -221,15 +221,15 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal,
 
     # A changed size is that share of the present equity, whatever the position was bought for.
     wanted = abs(leg.size)
-    least_change = max(SAME, (desk.book.exits.min_resize_pct or 0.0) / 100 - SAME)
-    is_repeated = is_comparable and old.market_leg is not None and abs(old.market_leg.size - wanted) < SAME
-    size, quantity = kept(instrument, goal.side)
+    least_change = max(SIZE_TOLERANCE, (desk.book.exits.min_resize_pct or 0.0) / 100 - SIZE_TOLERANCE)
+    is_repeated = is_comparable and old.market_leg is not None and abs(old.market_leg.size - wanted) < SIZE_TOLERANCE
+    size, quantity = keepable_position(instrument, goal.side)
     if instrument.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
         # If prices have already brought the position near the wanted size, it counts as that size.
         size = present_size(desk, instrument, equity)
         instrument.trade.size = size if abs(wanted - size) >= least_change else wanted
 
-    if old.market_leg and is_repeated and size < wanted + SAME:  # its entry goes on as it was sized
+    if old.market_leg and is_repeated and size < wanted + SIZE_TOLERANCE:  # its entry goes on as it was sized
         goal.market_leg = old.market_leg
     elif quantity and wanted < size + least_change:  # it keeps or reduces the position, which needs no approval
         goal.max_quantity = quantity if wanted > size - least_change else reduced_to(instrument, wanted)
@@ -291,7 +291,7 @@ def _keep_entering(instrument: InstrumentState, before: SizedLeg | None) -> None
         instrument.goal.market_leg = before
 
 
-def rescale(instrument: InstrumentState, stated: StatedTarget, scale: float) -> None:
+def rescale(instrument: InstrumentState, stated: ReceivedTarget, scale: float) -> None:
     """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
     goal = instrument.goal
     stated.scale = scale
@@ -303,7 +303,7 @@ def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
     """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
     goal = instrument.goal
     held = instrument.position_on(goal.side)
-    if goal.market_leg is None or held <= goal.max_quantity or goal.sized_at == desk.priced_seq:
+    if goal.market_leg is None or held <= goal.max_quantity or goal.sized_seq == desk.priced_seq:
         return
 
     # An exit that is already under way keeps its size.
@@ -332,7 +332,7 @@ def reduced_to(instrument: InstrumentState, size: float) -> Decimal:
     Neither the part that is closed nor the part that is kept may be below the venue's minimum order size. If that
     leaves nothing to close, the whole quantity is kept.
     """
-    held_size, held = kept(instrument, instrument.goal.side)
+    held_size, held = keepable_position(instrument, instrument.goal.side)
     if not size:
         return ZERO
     if size >= held_size:
@@ -355,7 +355,7 @@ def reduced_to(instrument: InstrumentState, size: float) -> Decimal:
 def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old: Goal) -> None:
     """Add a target's legs that wait for a price to the goal, as entries and as scale-outs."""
     goal = instrument.goal
-    held_size, held = kept(instrument, goal.side)
+    held_size, held = keepable_position(instrument, goal.side)
     size_now = goal.market_leg.size if goal.market_leg else 0.0
     is_reducing = goal.market_leg is not None and goal.max_quantity < held
     base_size = size_now if is_reducing else max(held_size, size_now)  # once the leg at the market has traded
@@ -365,7 +365,7 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
         is_own_side = sized.side == goal.side
 
         # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.
-        is_held = abs(sized.size - held_size) < SAME or _is_filling(instrument, sized)
+        is_held = abs(sized.size - held_size) < SIZE_TOLERANCE or _is_filling(instrument, sized)
         if is_own_side and (is_held or not sized.size):
             set_levels(goal, leg.levels)
 
@@ -373,7 +373,7 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
         if leg.reduces or not leg.size:
             if is_own_side:
                 goal.scale_outs.append(sized)
-        elif not is_own_side or sized.size > base_size + SAME:
+        elif not is_own_side or sized.size > base_size + SIZE_TOLERANCE:
             goal.resting_entries.append(sized)
         elif sized.size > size_now:
             goal.filled_entries.append(sized)

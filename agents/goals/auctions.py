@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
-from quorum.agents.goals.adoption import with_levels_of
+from quorum.agents.goals.adoption import with_inherited_levels
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.goals import AuctionTiming, StatedTarget
+from quorum.agents.state.goals import AuctionTiming, ReceivedTarget
 from quorum.market.bars import grace_ns
 from quorum.market.periods import always_open
 from quorum.schemas.base import NS_PER_MIN
@@ -26,16 +26,16 @@ LEAD_NS = 15 * NS_PER_MIN
 
 def are_involved(desk: Desk, target: Target) -> bool:
     """Return whether a target may be meant for an auction, or may replace one that is."""
-    if desk.scheduled or desk.book.execution.at in ("open", "close"):
+    if desk.auction_targets or desk.book.execution.at in ("open", "close"):
         return True
     return any(map(attrgetter("at"), target.legs))
 
 
-def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> StatedTarget | None:
+def schedule(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget) -> ReceivedTarget | None:
     """Queue the legs of a target that are to trade at the open or the close. Return the part to trade now, if any."""
     # The new target replaces those that wait. It keeps their stop and take-profit, unless it states its own.
-    for replaced in desk.scheduled.pop(instrument.primary.name, ()):
-        stated.target = with_levels_of(replaced.target, stated.target)
+    for replaced in desk.auction_targets.pop(instrument.primary.name, ()):
+        stated.target = with_inherited_levels(replaced.target, stated.target)
 
     # The book's own auction applies to a plain target that names none.
     legs = stated.target.legs
@@ -49,7 +49,7 @@ def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> S
     # Each timed leg becomes a target of its own, earliest first.
     timed.sort(key=lambda each: each[0].at)
     later = [replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing) for timing, leg in timed]
-    before = instrument.signal.stated
+    before = instrument.signal.latest_target
     if len(legs) == 1 and before and _changes_only_levels(before, stated):  # a nearer stop must not wait
         return replace(later[0], timing=before.timing)
     _set(desk, instrument, later)
@@ -63,22 +63,22 @@ def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> S
     return replace(stated, target=replace(stated.target, legs=rest)) if rest or has_resting_legs else None
 
 
-def _wants_less(scheduled: StatedTarget, before: StatedTarget) -> bool:
+def _wants_less(scheduled: ReceivedTarget, before: ReceivedTarget) -> bool:
     """Return whether a target that waits for its auction wants less than an earlier one did on its side."""
     if scheduled.target.full_quantity != before.target.full_quantity:
         return True  # their sizes cannot be compared, and waiting is safe
     largest = max((abs(leg.size) for leg in before.target.legs), default=0.0)
 
     # Multiplied by the earlier side, a size on the other side is negative, and so counts as less.
-    return before.side * size_of(scheduled) * scheduled.scale < largest * before.scale
+    return before.side * target_size(scheduled) * scheduled.scale < largest * before.scale
 
 
 def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
     """Let an entry that a halt has kept from its auction wait for the next one, if the book trades only at those."""
     goal = instrument.goal
-    stated = instrument.signal.stated
+    stated = instrument.signal.latest_target
     auction = desk.book.execution.at
-    if auction not in ("open", "close") or goal.source != "strategy" or instrument.primary.name in desk.scheduled:
+    if auction not in ("open", "close") or goal.source != "strategy" or instrument.primary.name in desk.auction_targets:
         return
     has_missed = goal.timing is not None and goal.timing.at < desk.now
     is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.position_with_entries(goal.side)
@@ -93,14 +93,14 @@ def is_superseded(instrument: InstrumentState) -> bool:
 
     If a halt has closed that position or held it back, it is not entered meanwhile.
     """
-    stated = instrument.signal.stated
-    is_rolling = instrument.trade is not None and instrument.trade.rolled is not None
+    stated = instrument.signal.latest_target
+    is_rolling = instrument.trade is not None and instrument.trade.pending_roll is not None
     return stated is not None and stated.is_superseded and instrument.goal.source == "strategy" and not is_rolling
 
 
-def _changes_only_levels(before: StatedTarget, stated: StatedTarget) -> bool:
+def _changes_only_levels(before: ReceivedTarget, stated: ReceivedTarget) -> bool:
     """Return whether a target of one leg asks for the same fraction as the one in force, which had no waiting leg."""
-    is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(size_of(stated), False)]
+    is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(target_size(stated), False)]
     is_same &= before.target.full_quantity == stated.target.full_quantity
     return is_same and not before.is_locked_out and stated.unit == before.unit == "fraction"
 
@@ -116,9 +116,9 @@ def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> 
     )
 
 
-def take_due(desk: Desk, instrument: InstrumentState) -> StatedTarget | None:
+def take_due(desk: Desk, instrument: InstrumentState) -> ReceivedTarget | None:
     """Pop the next target that waits for the open or the close, if it is due. Otherwise set a timer and return None."""
-    if not (scheduled := desk.scheduled.get(instrument.primary.name)):
+    if not (scheduled := desk.auction_targets.get(instrument.primary.name)):
         return None
     first, *later = scheduled
     if first.timing and desk.now < (due := first.timing.at - LEAD_NS):
@@ -135,13 +135,13 @@ def drop_side(desk: Desk, instrument: InstrumentState, side: int) -> None:
     _set(
         desk,
         instrument,
-        (each for each in desk.scheduled.get(instrument.primary.name, ()) if size_of(each) * side <= 0.0),
+        (each for each in desk.auction_targets.get(instrument.primary.name, ()) if target_size(each) * side <= 0.0),
     )
 
 
 def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Restrict the targets that wait for an auction to reducing the position. If there is no position, drop them."""
-    if scheduled := desk.scheduled.get(instrument.primary.name):
+    if scheduled := desk.auction_targets.get(instrument.primary.name):
         may_hold = instrument.routed_listing.position_with_entries(
             1
         ) or instrument.routed_listing.position_with_entries(-1)
@@ -150,18 +150,18 @@ def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
 
 def forget(desk: Desk, name: str) -> None:
     """Drop the waiting targets of an instrument that has left the book."""
-    desk.scheduled.pop(name, None)
+    desk.auction_targets.pop(name, None)
 
 
-def size_of(scheduled: StatedTarget) -> float:
+def target_size(scheduled: ReceivedTarget) -> float:
     """Return the position that a target which waits for an auction asks for, negative if short."""
     return scheduled.target.legs[0].size
 
 
-def _set(desk: Desk, instrument: InstrumentState, scheduled: Iterable[StatedTarget]) -> None:
-    desk.scheduled[instrument.primary.name] = left = list(scheduled)
+def _set(desk: Desk, instrument: InstrumentState, scheduled: Iterable[ReceivedTarget]) -> None:
+    desk.auction_targets[instrument.primary.name] = left = list(scheduled)
     if not left:
-        del desk.scheduled[instrument.primary.name]
+        del desk.auction_targets[instrument.primary.name]
 
 
 def _is_forced(desk: Desk, instrument: InstrumentState) -> bool:
@@ -169,7 +169,7 @@ def _is_forced(desk: Desk, instrument: InstrumentState) -> bool:
     return bool((instrument.trade and instrument.trade.ended_by) or desk.restriction_on(instrument, "close"))
 
 
-def point_out_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRequested) -> None:
+def warn_of_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRequested) -> None:
     """Warn that an order has missed the closing auction, and will trade at the next open."""
     timing = instrument.goal.timing
     calendar = instrument.calendar

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import size_scale_outs
-from quorum.agents.goals.sizer import kept, whole_lots
+from quorum.agents.goals.sizer import keepable_position, whole_lots
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.goals import ExitState, Goal, PriceLevel, Rolled, SizedLeg, Trade
+from quorum.agents.state.goals import ExitState, Goal, PendingRoll, PriceLevel, SizedLeg, Trade
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -45,12 +45,12 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
 def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
     new.goal = old.goal
-    new.goal.sized_at = 0  # the new venue has its own price and lots
-    new.ending = old.ending  # how the last signal ended, which the strategy's next target may not have seen
+    new.goal.sized_seq = 0  # the new venue has its own price and lots
+    new.signal_end = old.signal_end  # how the last signal ended, which the strategy's next target may not have seen
     old.goal = Goal()
 
     # The symbol's first listing records which one trades.
-    old.primary.routed_to = old.listings.index(new)
+    old.primary.routed_index = old.listings.index(new)
 
 
 def find_trading_listings(desk: Desk) -> None:
@@ -58,14 +58,14 @@ def find_trading_listings(desk: Desk) -> None:
     leads = (each for each in desk.instrument_list if each.primary is each)
     for lead in leads:
         trading = max(lead.listings, key=lambda each: (each.name in desk.active, bool(each.goal.target)))
-        lead.routed_to = lead.listings.index(trading)
+        lead.routed_index = lead.listings.index(trading)
         for other in lead.listings:
             if other is not trading:
                 other.goal = Goal()
 
 
 @contextmanager
-def tried_at(listing: InstrumentState, goal: Goal) -> Iterator[None]:
+def trial_goal(listing: InstrumentState, goal: Goal) -> Iterator[None]:
     """Give a listing another goal for the duration of a dry run."""
     own = listing.goal
     listing.goal = goal
@@ -88,11 +88,11 @@ def begin_roll(instrument: InstrumentState) -> None:
     contract.
     """
     trade = instrument.trade
-    if trade and not (trade.rolled or trade.ended_by):
-        trade.rolled = Rolled(instrument.position_on(trade.side), instrument.entry_price())
+    if trade and not (trade.pending_roll or trade.ended_by):
+        trade.pending_roll = PendingRoll(instrument.position_on(trade.side), instrument.entry_price())
 
 
-def spread_of(old: InstrumentState, new: InstrumentState) -> float:
+def roll_spread(old: InstrumentState, new: InstrumentState) -> float:
     """Return the next futures contract's price minus the expiring one's, from simultaneous prices if there are any."""
     if old.market.spread is not None:
         return old.market.spread
@@ -101,12 +101,12 @@ def spread_of(old: InstrumentState, new: InstrumentState) -> float:
 
 def finish_roll(desk: Desk, old: InstrumentState, new: InstrumentState) -> None:
     """Transfer the wanted position and the round trip from a closed, expiring future to the next contract."""
-    if old.goal.request:  # a manual position ends with its contract
+    if old.goal.is_manual:  # a manual position ends with its contract
         old.goal = Goal(cause=old.goal.cause, source="operator")
 
     # The next contract enters what was kept in the old one, as a quantity that is already approved.
     goal = old.goal
-    size, quantity = kept(old, goal.side)
+    size, quantity = keepable_position(old, goal.side)
     quantity = min(quantity, goal.max_quantity)
     if quantity and not (goal.market_leg and goal.market_leg.quantity >= quantity):
         goal.market_leg = SizedLeg(goal.side, size, quantity=quantity, is_approved=True)
@@ -114,17 +114,17 @@ def finish_roll(desk: Desk, old: InstrumentState, new: InstrumentState) -> None:
     # The goal and the targets move to the next contract. So does the round trip, if anything is kept.
     new.goal = goal
     new.trade = old.trade if quantity else None
-    new.ending = old.ending
-    new.signal.stated = old.signal.stated
-    if old.name in desk.scheduled:
-        desk.scheduled[new.name] = desk.scheduled.pop(old.name)
+    new.signal_end = old.signal_end
+    new.signal.latest_target = old.signal.latest_target
+    if old.name in desk.auction_targets:
+        desk.auction_targets[new.name] = desk.auction_targets.pop(old.name)
     old.goal = Goal()
     old.trade = None
-    old.signal.stated = None
+    old.signal.latest_target = None
 
     # Prices move by the difference between the contracts, and quantities by the ratio of their multipliers.
     tick = new.spec.at(desk.now).tick_size
-    spread = exact(float(f"{spread_of(old, new):.10g}"))  # ten digits drop the float error of the subtraction
+    spread = exact(float(f"{roll_spread(old, new):.10g}"))  # ten digits drop the float error of the subtraction
     ratio = old.spec.multiplier / new.spec.multiplier
     _convert(
         desk, new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio)
@@ -153,14 +153,14 @@ def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantit
     trade = instrument.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
     if instrument is instrument.primary:  # the listings of a symbol share its targets
-        for stated in filter(None, (instrument.signal.stated, *desk.scheduled.get(instrument.name, ()))):
+        for stated in filter(None, (instrument.signal.latest_target, *desk.auction_targets.get(instrument.name, ()))):
             stated.target = target(stated.target)
     goal.max_quantity = quantity(goal.max_quantity)
-    goal.sized_at = 0
-    goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)
+    goal.sized_seq = 0
+    goal.levels, goal.pending_levels = levels(goal.levels), levels(goal.pending_levels)
     for leg in filter(None, (goal.market_leg, *goal.resting_entries, *goal.filled_entries, *goal.scale_outs)):
         leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)
-        leg.at_most = leg.at_most and quantity(leg.at_most)
+        leg.max_quantity = leg.max_quantity and quantity(leg.max_quantity)
         leg.is_approved &= bool(leg.quantity)  # less than a lot is left, which risk must say
         leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
     if trade:
@@ -171,13 +171,13 @@ def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantit
 def _convert_trade(trade: Trade, price: Conversion, quantity: Conversion) -> None:
     """Convert the prices and the quantity of an open round trip. Levels that it does not have stay None."""
     trade.stop = trade.stop and price(trade.stop)
-    trade.stated_stop = trade.stated_stop and price(trade.stated_stop)
+    trade.requested_stop = trade.requested_stop and price(trade.requested_stop)
     trade.widest_stop = trade.widest_stop and price(trade.widest_stop)
-    trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
+    trade.stops_by_entry = {entry: price(stop) for entry, stop in trade.stops_by_entry.items()}
     trade.take_profit = trade.take_profit and price(trade.take_profit)
     trade.best_price = trade.best_price and float(price(exact(trade.best_price)))
-    if trade.rolled:
-        trade.rolled = Rolled(quantity(trade.rolled.quantity), price(trade.rolled.entry_price))
+    if trade.pending_roll:
+        trade.pending_roll = PendingRoll(quantity(trade.pending_roll.quantity), price(trade.pending_roll.entry_price))
     if trade.exit_state:  # its prices are negated for a short
         _convert_exit_state(trade.exit_state, lambda signed: trade.side * price(trade.side * signed))
 

@@ -14,7 +14,7 @@ from typing import get_args
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import following
-from quorum.agents.goals.levels import tightest
+from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.ingestion.indicators import measured_atr
@@ -40,7 +40,7 @@ def follow(desk: Desk, instrument: InstrumentState) -> None:
     Levels are compared as floats, as in `step.on_market_data`.
     """
     trade = instrument.trade
-    if not (trade and trade.exit_state and instrument.goal.side == trade.side) or trade.ended_by or trade.rolled:
+    if not (trade and trade.exit_state and instrument.goal.side == trade.side) or trade.ended_by or trade.pending_roll:
         return
     if not instrument.goal.max_quantity:  # an entry has outrun its cancel, and is closed anyway
         return
@@ -82,7 +82,7 @@ def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: 
     spec = instrument.spec
     fees = desk.book.venue.at(instrument.name)
     first = float(exit_state.first_price)
-    stop = tightest(side, trade.stop, trade.widest_stop)
+    stop = tighter_stop(side, trade.stop, trade.widest_stop)
 
     # The costs of the entry and of the exit, as shares of the price. The cap of 50 % keeps `break_even` finite.
     paid, due = (side * exact(min(fees.in_bps(spec, first, way), 5_000.0)) / 10_000 for way in (side, -side))
@@ -132,7 +132,7 @@ def _tighten(trade: Trade, move: Tighten) -> None:
     if trade.side < 0 and move.stop > ZERO:
         raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
     trade.widest_stop = plain(abs(move.stop))
-    trade.widest_kind = _checked_kind(move)
+    trade.widest_stop_kind = _checked_kind(move)
 
 
 def _close(desk: Desk, instrument: InstrumentState, exit_state: ExitState, move: Close) -> None:

@@ -66,7 +66,9 @@ def watch_gain(desk: Desk, instrument: InstrumentState, side: int, level: float)
         instrument.watch_below(level)
 
 
-def trails_of(desk: Desk, instrument: InstrumentState, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:
+def trailing_distances(
+    desk: Desk, instrument: InstrumentState, rules_pct: float | None, atr: Decimal
+) -> tuple[Trail, ...]:
     """Return the trailing distances of a stop that follows ticks, from the rule's `trail_pct` and the
     `exits` settings.
     """

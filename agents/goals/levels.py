@@ -5,7 +5,7 @@ from operator import attrgetter
 
 from quorum.agents.desk import Desk
 from quorum.agents.goals import following
-from quorum.agents.goals.votes import backing
+from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
@@ -18,14 +18,14 @@ TICK_TRAIL_STEP = Decimal("0.05")
 _NONE = Levels()
 
 
-def tightest(side: int, one: Decimal | None, other: Decimal | None) -> Decimal | None:
+def tighter_stop(side: int, one: Decimal | None, other: Decimal | None) -> Decimal | None:
     """Return the tighter of two stop prices: the higher for a long position, the lower for a short. None is ignored."""
     if one is None or other is None:
         return one or other
     return one if (one > other) == (side > 0) else other
 
 
-def price_of(trigger: PriceLevel | None, fill: Decimal, way: int) -> Decimal | None:
+def level_price(trigger: PriceLevel | None, fill: Decimal, way: int) -> Decimal | None:
     """Convert a stop or a take-profit to a price.
 
     A distance is added to the fill price (`way` 1) or subtracted (-1).
@@ -58,7 +58,7 @@ def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price
     tick = instrument.spec.at(desk.now).tick_size
 
     # A vote for this side may suggest levels too. Its `target_price` is a take-profit.
-    vote = backing(desk, instrument, side) if instrument.signal.vote else None
+    vote = supporting_vote(desk, instrument, side) if instrument.signal.vote else None
     leg.stop = _own_stop(desk, instrument, leg, levels, vote.stop_price if vote else None, tick)
     leg.take_profit = _own_take_profit(desk, instrument, leg, levels, vote.target_price if vote else None, tick)
 
@@ -133,12 +133,12 @@ def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> PriceLe
 
 def _nearer(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
     """Return the tighter of two stops at an entry's expected price. `stop` wins a tie."""
-    own = price_of(stop, leg.price, -leg.side)
-    others = price_of(other, leg.price, -leg.side)
-    return stop if stop and tightest(leg.side, others, own) == own else other
+    own = level_price(stop, leg.price, -leg.side)
+    others = level_price(other, leg.price, -leg.side)
+    return stop if stop and tighter_stop(leg.side, others, own) == own else other
 
 
-def protection_of(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLevel | None, PriceLevel | None]:
+def entry_protection(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLevel | None, PriceLevel | None]:
     """Return the stop and the take-profit to place with an entry order.
 
     An entry that adds to a position uses that position's levels, so that all parts close together.
@@ -160,14 +160,14 @@ def protection_of(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLeve
         if first is leg:
             return leg.stop, leg.take_profit
         tick = instrument.spec.tick_size
-        stop = level_on_tick(price_of(first.stop, first.price, -side), tick, -side)
-        profit = level_on_tick(price_of(first.take_profit, first.price, side), tick, side)
+        stop = level_on_tick(level_price(first.stop, first.price, -side), tick, -side)
+        profit = level_on_tick(level_price(first.take_profit, first.price, side), tick, side)
 
     # The levels of the leg at the market are the position's, so only a resting leg has its own.
     own = leg.levels if leg.levels and leg is not goal.market_leg else _NONE
 
     # An add keeps its own stop if that is a nearer price, or if it would fill beyond the position's stop.
-    is_nearer = own.stop and leg.stop and tightest(side, stop, leg.stop.price) != stop
+    is_nearer = own.stop and leg.stop and tighter_stop(side, stop, leg.stop.price) != stop
     keeps_stop = not stop or is_nearer or ((own.stop or own.stop_pct) and side * (leg.price - stop) <= ZERO)
     its_stop = leg.stop if keeps_stop else PriceLevel(stop)
 
@@ -187,17 +187,17 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
     """
     goal = instrument.goal
     side = trade.side
-    if goal.new_levels:
-        _take_levels(instrument, trade, goal.new_levels, instrument.spec.at(desk.now).tick_size)
-        goal.new_levels = None
+    if goal.pending_levels:
+        _take_levels(instrument, trade, goal.pending_levels, instrument.spec.at(desk.now).tick_size)
+        goal.pending_levels = None
     if trade.trail_pct:
         _trail(desk, instrument, trade)
     trade.best_price = None  # it has been followed, so the record starts again
 
-    stop = tightest(side, trade.stated_stop, trade.widest_stop)
+    stop = tighter_stop(side, trade.requested_stop, trade.widest_stop)
     for leg in goal.resting_entries:
         if leg.side != side:
-            stop = tightest(side, stop, leg.trigger)
+            stop = tighter_stop(side, stop, leg.trigger)
     if stop is None and (goal.resting_entries or goal.scale_outs):
         _point_out_waiting_stop(desk, instrument, trade)
     return stop
@@ -205,20 +205,20 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
 
 def is_tighter(trade: Trade, stop: Decimal | None) -> bool:
     """Return whether a stop at this price risks no more than the position's present one. None stands for no stop."""
-    return tightest(trade.side, trade.stop, stop) == stop
+    return tighter_stop(trade.side, trade.stop, stop) == stop
 
 
 def move_stop(instrument: InstrumentState, trade: Trade, stop: Decimal | None) -> None:
     """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
     if not is_tighter(trade, stop):
-        trade.stops = {}
-        instrument.goal.sized_at = 0  # an add that was sized by the nearer stop would risk more than its budget
+        trade.stops_by_entry = {}
+        instrument.goal.sized_seq = 0  # an add that was sized by the nearer stop would risk more than its budget
     trade.stop = stop
 
 
 def keep_stop(trade: Trade) -> None:
     """Keep a position's current stop, after the risk checks have refused the wider stop that was requested."""
-    trade.stated_stop = trade.stop
+    trade.requested_stop = trade.stop
 
 
 def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
@@ -227,13 +227,13 @@ def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick
     def level(price: float | None, percent: float | None, way: int) -> Decimal | None:
         if not percent:
             return level_on_tick(exact(price), tick, way) if price else None
-        entry = trade.rolled.entry_price if trade.rolled else instrument.entry_price()
+        entry = trade.pending_roll.entry_price if trade.pending_roll else instrument.entry_price()
         entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
         return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
 
     # None leaves a level as it is, and 0 removes it.
     if levels.stop is not None or levels.stop_pct is not None:
-        trade.stated_stop = level(levels.stop, levels.stop_pct, -trade.side)
+        trade.requested_stop = level(levels.stop, levels.stop_pct, -trade.side)
     if levels.take_profit is not None or levels.take_profit_pct is not None:
         trade.take_profit = level(levels.take_profit, levels.take_profit_pct, trade.side)
     if levels.trail_pct is not None and levels.trail_pct != trade.trail_pct:
@@ -258,7 +258,7 @@ def _trail(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     if not stop or (best is not None and side * (price * factor - stop) >= least_move):
         stop = level_on_tick(price * factor, tick, -side) or least_move  # `or` only rules out None for the type checker
         trade.widest_stop = stop
-        trade.widest_kind = "trailing_stop"
+        trade.widest_stop_kind = "trailing_stop"
 
     # Half a step early, so that the rounding of floats cannot miss the next move.
     following.watch_gain(desk, instrument, side, float((stop + side * least_move / 2) / factor))
@@ -275,7 +275,7 @@ def _point_out_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trad
         for leg in (*goal.resting_entries, *goal.scale_outs)
         if leg.levels and leg.size and leg.side == trade.side
     )
-    if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):
-        signal.was_told_of_stop = True
+    if not signal.has_warned_of_waiting_stop and any(each.stop or each.stop_pct for each in waiting):
+        signal.has_warned_of_waiting_stop = True
         advice = "to have one now, also return Want(side * fraction, stop=...)"
         desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)

@@ -6,7 +6,7 @@ from quorum.agents.goals import auctions, progress, sources, styles
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
-from quorum.agents.state.goals import Goal, SignalEnd, StatedTarget, Trade
+from quorum.agents.state.goals import Goal, ReceivedTarget, SignalEnd, Trade
 from quorum.ledger.money import ZERO
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_S
@@ -26,7 +26,7 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     reason = ": ".join(filter(None, (f"requested by {request.operator}", request.reason)))[:MAX_NOTE_CHARS]
     target = Target(instrument=instrument.name, legs=(leg,), reason=reason)
     instrument.goal = Goal()
-    adopt(desk, instrument, StatedTarget(target, request.id), max(valuation.equity(desk), ZERO), "operator")
+    adopt(desk, instrument, ReceivedTarget(target, request.id), max(valuation.equity(desk), ZERO), "operator")
 
     # A strategy's goal stands until its next target. Nobody restates a manual entry, so it must lapse.
     lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
@@ -35,11 +35,11 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     elif desk.book.execution.rests:
         lasts_s += styles.lifetime_s(desk)
     for entry in instrument.goal.entries:
-        entry.at_most = request.max_quantity
-        instrument.goal.lapses_at = instrument.clock.after(desk.now, lasts_s * NS_PER_S)
+        entry.max_quantity = request.max_quantity
+        instrument.goal.entries_expire_at = instrument.clock.after(desk.now, lasts_s * NS_PER_S)
 
 
-def use_goal(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> None:
+def set_goal_and_trade(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> None:
     """Put a goal and its round trip in place as they are, for example again after a request was only tried out."""
     instrument.goal = goal
     instrument.trade = trade
@@ -47,10 +47,10 @@ def use_goal(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> No
 
 def strategy_side(desk: Desk, instrument: InstrumentState) -> int:
     """Return the side that the strategy wants at an auction, or else now: 1 for long, -1 for short and 0 for flat."""
-    for scheduled in desk.scheduled.get(instrument.primary.name, ()):
-        if size := auctions.size_of(scheduled):
+    for scheduled in desk.auction_targets.get(instrument.primary.name, ()):
+        if size := auctions.target_size(scheduled):
             return sign(size)
-    return instrument.signal.stated.side if instrument.signal.stated else 0
+    return instrument.signal.latest_target.side if instrument.signal.latest_target else 0
 
 
 def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
@@ -77,10 +77,10 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     signal = instrument.signal
     signal.locked_side = 0
     signal.is_vote_followed = False
-    instrument.ending = SignalEnd(desk.seq)  # it has no side, so it blocks no target
+    instrument.signal_end = SignalEnd(desk.seq)  # it has no side, so it blocks no target
 
     # A rule states its target again at the next bar. Weights and other programs may not do so for a long time.
-    stated = signal.stated
+    stated = signal.latest_target
     if stated and stated.is_locked_out and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
         stated.is_locked_out = False
         sources.return_to_strategy(desk, instrument)

@@ -26,7 +26,7 @@ def would_open(desk: Desk, instrument: InstrumentState, side: int) -> bool:
 def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
     """Alert about a missed trade if a wanted market entry is being dropped before any of it has filled."""
     leg = instrument.goal.market_leg
-    if leg and not (leg.has_filled or instrument.goal.max_quantity or instrument.goal.request):
+    if leg and not (leg.has_filled or instrument.goal.max_quantity or instrument.goal.is_manual):
         report(desk, instrument, leg.side, why)
 
 

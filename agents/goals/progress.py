@@ -11,8 +11,8 @@ from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, styles
 from quorum.agents.goals.adoption import set_levels, size_scale_outs
-from quorum.agents.goals.levels import atr_distance, tightest
-from quorum.agents.goals.votes import backing
+from quorum.agents.goals.levels import atr_distance, tighter_stop
+from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.suggested_levels import on_side
@@ -61,7 +61,7 @@ def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) 
     trade = instrument.trade
     if trade and trade.side == side:
         trade.ended_by = why
-        trade.rolled = None
+        trade.pending_roll = None
         instrument.trade = trade if instrument.position_on(side) else None
     agenda.mark_dirty(desk, instrument)
 
@@ -71,15 +71,15 @@ def _turn_to(goal: Goal, side: int) -> None:
     goal.side = side
     goal.max_quantity = ZERO
     goal.levels = None
-    goal.new_levels = None
+    goal.pending_levels = None
     goal.scale_outs = []
 
 
 def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
     """Lock out the strategy's long or short signal, as after a stop, so that it does not open the position again."""
-    instrument.ending = SignalEnd(desk.seq, side, why, desk.now)
+    instrument.signal_end = SignalEnd(desk.seq, side, why, desk.now)
     auctions.drop_side(desk, instrument, side)
-    stated = instrument.signal.stated
+    stated = instrument.signal.latest_target
     if stated is None:
         return
 
@@ -110,7 +110,7 @@ def drop_entries(instrument: InstrumentState) -> None:
     goal.market_leg = None
     goal.resting_entries = []
     goal.filled_entries = []
-    goal.lapses_at = NEVER
+    goal.entries_expire_at = NEVER
     if goal.target:
         goal.target = replace(goal.target, legs=())
 
@@ -123,7 +123,7 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
     goal = instrument.goal
     trade = instrument.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
-        trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
+        trade.requested_stop = tighter_stop(trade.side, trade.requested_stop, leg.trigger)
     if not instrument.position_with_entries(leg.side):
         give_up(desk, instrument, leg.side, why)
         return
@@ -144,10 +144,10 @@ def give_up_all(desk: Desk, instrument: InstrumentState, why: EndReason) -> None
 def follow_deadlines(desk: Desk, instrument: InstrumentState) -> None:
     """Drop expired entries and end a wanted position at its time limit, or set a timer if that time is still ahead."""
     goal = instrument.goal
-    if goal.lapses_at <= desk.now:
+    if goal.entries_expire_at <= desk.now:
         drop_entries(instrument)
-    elif goal.lapses_at < NEVER:
-        agenda.set_timer(desk, goal.lapses_at, instrument)
+    elif goal.entries_expire_at < NEVER:
+        agenda.set_timer(desk, goal.entries_expire_at, instrument)
 
     # The strategy's own time limit ends the position too, and not only its entries.
     until = goal.target.until if goal.target else 0
@@ -155,13 +155,13 @@ def follow_deadlines(desk: Desk, instrument: InstrumentState) -> None:
         return
     if until > desk.now:
         agenda.set_timer(desk, until, instrument)
-    elif goal.timed_side:
-        give_up(desk, instrument, goal.timed_side, "time limit")
+    elif goal.time_limit_side:
+        give_up(desk, instrument, goal.time_limit_side, "time limit")
     else:
         give_up_all(desk, instrument, "time limit")
 
 
-def settle_for(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) -> None:
+def fix_entry_quantity(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) -> None:
     """Fix an entry's size at the position that risk has approved.
 
     A reduced size is final. Otherwise each new price could free a little headroom and cause another small order.
@@ -201,7 +201,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
 
     # A limit or the balance has left no headroom for the rest, so the entry counts as complete.
     if reason in CUT_SHORT and trade and held and (leg.is_approved or not entry.has_filled):
-        settle_for(instrument, leg, min(leg.quantity, held))
+        fix_entry_quantity(instrument, leg, min(leg.quantity, held))
         trade.size = leg.size if is_at_market else max(trade.size, leg.size)
         goal.resting_entries = [each for each in goal.resting_entries if each is not leg]
         size_scale_outs(instrument)
@@ -217,7 +217,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
         drop_leg(desk, instrument, leg, "passed")
 
     # The account cannot take it, or it was a manual trade, which is tried once.
-    elif (reason.startswith(DECLINED) and is_unasked) or goal.request:
+    elif (reason.startswith(DECLINED) and is_unasked) or goal.is_manual:
         drop_leg(desk, instrument, leg)
 
     elif is_unasked and styles.applies_to(desk, instrument, leg):
@@ -232,27 +232,27 @@ def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order
     """Settle for what a limit order under `execution.style` has filled. If that is nothing, try with the next bar."""
     held = instrument.position_on(leg.side)
     if entry.has_filled and held:
-        settle_for(instrument, leg, min(leg.quantity, held))
+        fix_entry_quantity(instrument, leg, min(leg.quantity, held))
     else:
         # Any bar that ends after the last closed one will do.
-        leg.waits_for_bar = instrument.market.closed_until + 1
+        leg.retry_bar_end_s = instrument.market.closed_until + 1
         _size_rest_again(instrument, leg)
 
 
 def _size_rest_again(instrument: InstrumentState, leg: SizedLeg) -> None:
     """Have the rest of an entry sized again before its next order. A futures roll keeps its quantity."""
-    leg.is_approved = bool(instrument.trade and instrument.trade.rolled)
-    instrument.goal.sized_at = 0
+    leg.is_approved = bool(instrument.trade and instrument.trade.pending_roll)
+    instrument.goal.sized_seq = 0
 
 
-def size_again(instrument: InstrumentState) -> None:
+def reset_entry_sizes(instrument: InstrumentState) -> None:
     """Discard the approved sizes of unfilled entries, so that they are computed again at current prices."""
     goal = instrument.goal
-    goal.sized_at = 0
+    goal.sized_seq = 0
     for leg in (goal.market_leg, *goal.resting_entries):
         if leg and leg.quantity > instrument.position_on(leg.side):
             leg.is_approved = False
-            leg.waits_for_bar = 0
+            leg.retry_bar_end_s = 0
 
 
 def on_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> None:
@@ -313,7 +313,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
 def _is_between_contracts(instrument: InstrumentState) -> bool:
     """Return whether a future is being closed for a roll, so that its round trip goes on in the next contract."""
     trade = instrument.trade
-    return trade is not None and trade.rolled is not None and not trade.ended_by
+    return trade is not None and trade.pending_roll is not None and not trade.ended_by
 
 
 def _on_reduced(
@@ -332,14 +332,14 @@ def _on_reduced(
         give_up(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
     elif order.params.limit and order.params.role == "exit" and goal.side == side:
         _scaled_out(desk, instrument, trade, order, before)
-    elif trade.rolled:  # the position keeps its size in the next contract
+    elif trade.pending_roll:  # the position keeps its size in the next contract
         return
     elif goal.market_leg and goal.side == side and goal.market_leg.quantity == held:
         trade.size = goal.market_leg.size
     else:
         trade.size *= float(held / before)
         if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
-            size_again(instrument)
+            reset_entry_sizes(instrument)
 
 
 def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
@@ -356,12 +356,12 @@ def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
         return
 
     # A manual trade is never entered again, and a goal without entries cannot be.
-    if goal.request or not goal.entries:
+    if goal.is_manual or not goal.entries:
         give_up(desk, instrument, side, "closed")
     elif all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
         give_up_all(desk, instrument, "closed")
     else:  # a restriction has closed it, so it is entered afresh once that is lifted
-        size_again(instrument)
+        reset_entry_sizes(instrument)
 
 
 def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, before: Decimal) -> bool:
@@ -370,7 +370,7 @@ def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, befo
     Once such a position shrinks, it is closed. The new signal gets an entry of its own, with a new stop. A weight
     keeps what is left. `filled` is the order that has just reduced the position from `before`.
     """
-    if instrument.goal.unit == "weight" or trade.rolled:
+    if instrument.goal.unit == "weight" or trade.pending_roll:
         return False
     if instrument.goal.side != trade.side:
         return True
@@ -410,8 +410,8 @@ def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Or
     goal.max_quantity = min(goal.max_quantity, held)
     goal.market_leg = None
     goal.filled_entries = []
-    if trade.rolled:
-        trade.rolled = trade.rolled._replace(quantity=trade.rolled.quantity - (before - held))
+    if trade.pending_roll:
+        trade.pending_roll = trade.pending_roll._replace(quantity=trade.pending_roll.quantity - (before - held))
 
 
 def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
@@ -433,9 +433,9 @@ def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lo
     if trade is None or trade.side != side:
         trade = _on_opened(desk, instrument, fill, lot, filled_leg)
         instrument.trade = trade
-    elif trade.rolled and not before:  # the roll has arrived in the next contract
-        trade.entry_offset = trade.rolled.entry_price - fill.price
-        trade.rolled = None
+    elif trade.pending_roll and not before:  # the roll has arrived in the next contract
+        trade.entry_offset = trade.pending_roll.entry_price - fill.price
+        trade.pending_roll = None
         trade.size = 0.0  # it is counted up again below
     else:
         _on_added(trade, fill, lot, filled_leg, float(before / held))
@@ -454,7 +454,7 @@ def _on_opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: 
     """Begin a round trip with the levels that its entry was placed with. `leg` is None if it is no longer wanted."""
     side = lot.side
     stop = lot.stop.price if lot.stop else None
-    trade = Trade(side, min(fill.occurred_at, desk.now), stated_stop=stop, stop=stop)
+    trade = Trade(side, min(fill.occurred_at, desk.now), requested_stop=stop, stop=stop)
     trade.take_profit = lot.take_profit.price if lot.take_profit else None
     if leg:
         levels = instrument.goal.levels if leg is instrument.goal.market_leg else leg.levels
@@ -485,7 +485,7 @@ def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_pri
         distances.append(atr_distance(instrument, atrs, tick))
     percents = trade.trail_pct, desk.book.exits.stop_pct
     distances += [distance_of(fill_price, exact(percent), tick) for percent in percents if percent]
-    vote = backing(desk, instrument, side)
+    vote = supporting_vote(desk, instrument, side)
     voted_stop = on_side(vote.stop_price, float(fill_price), -side) if vote else None
     if voted_stop:
         distances.append(abs(fill_price - exact(voted_stop)))
@@ -494,25 +494,25 @@ def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_pri
 
     # The stop that was placed with the entry stays, even if the fill has made it a little wider than that.
     nearest = level_on_tick(fill_price - side * min(distances), tick, -side)
-    return tightest(-side, trade.stop, nearest)
+    return tighter_stop(-side, trade.stop, nearest)
 
 
 def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
     """Update a round trip after a fill has enlarged it. `share_before` is the old position's share of the new one."""
     is_first_fill = lot.quantity == fill.quantity
     if is_first_fill and not (leg and leg.has_filled):  # a retry of the same leg is no new add
-        trade.adds += 1
+        trade.add_count += 1
 
     # An add may bring a stop. If the position has none, that stop would end all of it, so it protects all of it.
     stop = lot.stop.price if lot.stop and is_first_fill else None
     if stop and not trade.stop:
         trade.stop = stop
-        trade.stated_stop = stop
-    elif stop and tightest(trade.side, trade.stop, stop) != trade.stop:
-        trade.stops[fill.order] = stop
+        trade.requested_stop = stop
+    elif stop and tighter_stop(trade.side, trade.stop, stop) != trade.stop:
+        trade.stops_by_entry[fill.order] = stop
 
     # The gain in earlier futures contracts belongs only to the part that was held in them.
-    if trade.adds:
+    if trade.add_count:
         trade.entry_offset *= exact(share_before)
 
 
@@ -530,7 +530,7 @@ def _reach_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg],
         # A resting leg brings its levels with its fill. Those in percent follow the new average price.
         if leg is not goal.market_leg:
             set_levels(goal, leg.levels)
-        elif leg.levels and trade.adds:
+        elif leg.levels and trade.add_count:
             set_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
 
         if held < leg.quantity:  # it has filled in part

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.levels import protection_of, set_own_levels
-from quorum.agents.goals.votes import backing, conviction
+from quorum.agents.goals.levels import entry_protection, set_own_levels
+from quorum.agents.goals.votes import conviction, supporting_vote
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import Rejection
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
@@ -50,7 +50,7 @@ class Amount(NamedTuple):
 _NOTHING = Amount(0.0, ZERO)
 
 
-def largest_size(limits: RiskSettings) -> int:
+def max_target_size(limits: RiskSettings) -> int:
     """Return the largest multiple of a full position that a strategy may ask for: 1 if the book sets its own order
     size.
     """
@@ -69,7 +69,7 @@ def is_too_small(instrument: InstrumentState, quantity: Decimal, price: Decimal)
     return quantity < spec.lot_size or quantity * abs(price) * spec.multiplier < spec.min_notional
 
 
-def kept(instrument: InstrumentState, side: int) -> Amount:
+def keepable_position(instrument: InstrumentState, side: int) -> Amount:
     """Return the long (`side` 1) or short (-1) position that a new target may keep.
 
     It is nothing if there is no such position, or if it is being stopped out. During a futures roll, the quantity is
@@ -78,7 +78,7 @@ def kept(instrument: InstrumentState, side: int) -> Amount:
     trade = instrument.trade
     if trade is None or trade.side != side or trade.ended_by:
         return _NOTHING
-    return Amount(trade.size, trade.rolled.quantity if trade.rolled else instrument.position_on(side))
+    return Amount(trade.size, trade.pending_roll.quantity if trade.pending_roll else instrument.position_on(side))
 
 
 def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> float:
@@ -87,7 +87,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
     Half a position that has doubled while the cash stood still is 0.667. The size that it was bought for is returned if
     a full position follows from the distance to a stop and not from prices, or if it cannot be computed now.
     """
-    size, quantity = kept(instrument, instrument.goal.side)
+    size, quantity = keepable_position(instrument, instrument.goal.side)
     trade = instrument.trade
     if not (trade and quantity):
         return size
@@ -97,7 +97,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
         return float(quantity / stated)
 
     unit = valuation.unit_value(desk, instrument, exact(instrument.market.price))
-    if desk.limits.sizing == "risk_per_trade" or trade.rolled or unit <= ZERO:
+    if desk.limits.sizing == "risk_per_trade" or trade.pending_roll or unit <= ZERO:
         return size
     full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
     if isinstance(full, Rejection) or not (full and trade.vote_factor):
@@ -109,7 +109,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
 
 def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
-    return not instrument.goal.sized_at or instrument.goal.sized_at < desk.priced_seq
+    return not instrument.goal.sized_seq or instrument.goal.sized_seq < desk.priced_seq
 
 
 def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Rejection | None:
@@ -120,7 +120,7 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
     below: dict[int, tuple[float, Decimal]] = {}  # by side, the size and the quantity once the last leg has filled
     for leg in goal.entries:
         set_own_levels(desk, instrument, leg, price)
-        held = kept(instrument, leg.side)
+        held = keepable_position(instrument, leg.side)
         size, quantity = below.get(leg.side, held)
 
         rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
@@ -140,7 +140,7 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
         # If the ladder has already filled beyond its leg at the market, the next leg builds on what is held.
         is_overtaken = leg is goal.market_leg and leg.quantity < quantity <= goal.max_quantity
         below[leg.side] = (size, quantity) if is_overtaken else (leg.size, leg.quantity + rest)
-    goal.sized_at = 0 if rejection else desk.priced_seq
+    goal.sized_seq = 0 if rejection else desk.priced_seq
     return rejection
 
 
@@ -203,7 +203,7 @@ def _topped_up(
     target = instrument.goal.target
     if part > 1.0 and target:
         largest_leg = max([1.0, *(abs(each.size) for each in target.legs)])
-        increase *= exact(min(part, largest_size(desk.limits), largest_leg))
+        increase *= exact(min(part, max_target_size(desk.limits), largest_leg))
 
     # Each factor that makes it smaller is logged with the approval.
     for name, value, factor in _scalings(desk, instrument, leg.side, part):
@@ -211,7 +211,7 @@ def _topped_up(
         increase *= exact(factor)
         if name != "fraction":
             leg.vote_factor *= factor
-    return quantity + increase if leg.at_most is None else min(quantity + increase, leg.at_most)
+    return quantity + increase if leg.max_quantity is None else min(quantity + increase, leg.max_quantity)
 
 
 def _within_stated_size(
@@ -222,7 +222,7 @@ def _within_stated_size(
     leg.clamps = ()
 
     # A book that states no size of its own accepts any quantity here. The risk limits still apply later.
-    if largest_size(limits) > 1:
+    if max_target_size(limits) > 1:
         return whole_lots(instrument, asked)
 
     if limits.order_quantity:
@@ -244,7 +244,7 @@ def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -
     limits = desk.limits
     if desk.has_voters and limits.order_quantity is None:
         convinced = conviction(desk, instrument, side)
-        vote = backing(desk, instrument, side)
+        vote = supporting_vote(desk, instrument, side)
         if limits.scale_by_conviction and convinced < 1.0:
             yield "conviction", convinced, convinced
         # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
@@ -271,7 +271,7 @@ def _full_position(
         risk = _yearly_volatility(desk, instrument)
     else:
         budget_pct = limits.risk_per_trade_pct
-        stop, _ = protection_of(instrument, leg)
+        stop, _ = entry_protection(instrument, leg)
         risk = loss_at_stop(desk, instrument, leg.side, leg.price, stop)
     if isinstance(risk, Rejection):
         return risk

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, votes
-from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_levels_of
-from quorum.agents.goals.levels import tightest
+from quorum.agents.goals.adoption import adopt, is_exit, why_legs_invalid, with_inherited_levels
+from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.goals.progress import drop_entries
-from quorum.agents.goals.sizer import kept, largest_size
+from quorum.agents.goals.sizer import keepable_position, max_target_size
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS, NOT_CURRENT
 from quorum.agents.state.consensus import is_voided
-from quorum.agents.state.goals import ReceivedTargets, StatedTarget
+from quorum.agents.state.goals import ReceivedTarget, TargetWatermarks
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
@@ -58,15 +58,15 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
 
     # Of two copies of a program, the one with the higher epoch is followed. An epoch far in the future is refused,
     # since it would lock out every later start.
-    last = desk.received
+    last = desk.target_watermarks
     if event.epoch > desk.now + MAX_LAG_NS:
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < last.epoch:
         return f"a producer with the epoch {last.epoch} has taken over; raise `epoch`, or resume the book to forget it"
 
-    # A change of the strategy's settings also moves `last.saw`, so that the old strategy's answers count as older.
+    # New settings of the strategy also move the watermark, so that the answers of the old one count as older.
     bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
-    is_older = event.saw <= last.saw if event.saw else event.bar_end < max(bar_ends, default=0)
+    is_older = event.saw <= last.answered_seq if event.saw else event.bar_end < max(bar_ends, default=0)
     return "a newer answer or new settings have replaced them" if is_older else ""
 
 
@@ -75,10 +75,10 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
     name = target.instrument
     if name not in desk.instruments:
         return f"the book does not trade {name}"
-    if problem := contradiction(target.legs):
+    if problem := why_legs_invalid(target.legs):
         return f"{name} has {problem}"
 
-    most = largest_size(desk.limits) if unit == "fraction" else MAX_WEIGHT
+    most = max_target_size(desk.limits) if unit == "fraction" else MAX_WEIGHT
     for leg in target.legs:
         if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
             return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
@@ -91,8 +91,8 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
 
 def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
     """Follow the targets that a strategy has sent, with weights multiplied by `scale`, all sized on the same equity."""
-    received = desk.received
-    received.saw = event.saw or received.saw
+    received = desk.target_watermarks
+    received.answered_seq = event.saw or received.answered_seq
     received.epoch = event.epoch
     tolerance_pct = event.tolerance_pct or 0.0
 
@@ -100,7 +100,7 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
         instrument = desk.instruments[target.instrument].routed_listing
         received.bar_ends[target.instrument] = event.bar_end
         usable = _unless_overtaken(desk, instrument, event, target)
-        stated = StatedTarget(usable, event.id, event.unit, scale, tolerance_pct, stated_at=desk.now)
+        stated = ReceivedTarget(usable, event.id, event.unit, scale, tolerance_pct, received_at=desk.now)
 
         # The desk waits for its own strategy. Another program's target may arrive too late to open anything.
         if event.saw or instrument.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
@@ -111,17 +111,17 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
 
 def forget_epoch(desk: Desk) -> None:
     """Accept targets of any epoch again, in case a wrong one has locked the strategy out."""
-    desk.received.epoch = 0
+    desk.target_watermarks.epoch = 0
 
 
-def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
+def _take_late_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
     """Follow a late target as far as it reduces the position or tightens its stop."""
     trade = instrument.trade
 
     def careful(leg: Leg) -> Leg:
         """Return the leg without its auction, and without any level but a stop that is tighter than the present one."""
         stop = leg.levels.stop if leg.levels else None
-        is_nearer = stop and trade and tightest(trade.side, trade.stop, exact(stop)) != trade.stop
+        is_nearer = stop and trade and tighter_stop(trade.side, trade.stop, exact(stop)) != trade.stop
         return replace(leg, at=None, levels=Levels(stop=stop) if is_nearer else None)
 
     legs = stated.target.legs
@@ -130,7 +130,7 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
     stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
 
     # The target is adopted for the sake of its exits. Its entries are withdrawn before any order is placed.
-    desk.scheduled.pop(instrument.primary.name, None)
+    desk.auction_targets.pop(instrument.primary.name, None)
     _follow_target(desk, instrument, stated, equity)
     withdraw_entries(desk, instrument)
     desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
@@ -138,7 +138,7 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
 
 def _unless_overtaken(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
     """Return a target without the side that has ended since what the strategy saw."""
-    ending = instrument.ending
+    ending = instrument.signal_end
 
     # For example, a stop has filled while the strategy was working out this target.
     is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
@@ -156,7 +156,7 @@ def without_side(target: Target, side: int) -> Target:
     return target
 
 
-def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
+def take_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
     """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
     due_now = auctions.schedule(desk, instrument, stated) if auctions.are_involved(desk, stated.target) else stated
     if due_now:
@@ -171,7 +171,7 @@ def on_auction(desk: Desk, instrument: InstrumentState) -> None:
             withdraw_entries(desk, instrument.routed_listing)
 
 
-def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
+def _follow_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
     # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
     legs = stated.target.legs
@@ -183,8 +183,8 @@ def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget
 
     size = _size_wanted(desk, instrument, stated.target)
     stated.side = sign(size)
-    before = instrument.signal.stated
-    instrument.signal.stated = stated
+    before = instrument.signal.latest_target
+    instrument.signal.latest_target = stated
 
     # A change of side is logged, and later events name that as their cause.
     side_before = before.side if before and not before.is_locked_out else 0
@@ -200,7 +200,7 @@ def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget
 
     # The stored target gets the levels that it has left out, in case it becomes the goal again later.
     if before and before.side == stated.side and not before.is_locked_out:
-        stated.target = with_levels_of(before.target, stated.target)
+        stated.target = with_inherited_levels(before.target, stated.target)
 
 
 def _size_wanted(desk: Desk, instrument: InstrumentState, target: Target) -> float:
@@ -209,7 +209,7 @@ def _size_wanted(desk: Desk, instrument: InstrumentState, target: Target) -> flo
         if not leg.reduces:
             return leg.size
     side = instrument.goal.side
-    return side * min(kept(instrument, side).size, float(largest_size(desk.limits)))
+    return side * min(keepable_position(instrument, side).size, float(max_target_size(desk.limits)))
 
 
 def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
@@ -217,28 +217,28 @@ def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
     auctions.withdraw_entries(desk, instrument)
     if instrument.goal.source == "strategy":
         drop_entries(instrument)
-    if stated := instrument.signal.stated:
+    if stated := instrument.signal.latest_target:
         stated.target = replace(stated.target, legs=())
 
 
 def dismiss_strategy(desk: Desk) -> None:
     """Drop the entries of a strategy that was replaced, and ignore its answers that are still on their way."""
-    desk.received = ReceivedTargets(saw=desk.seq - 1)
+    desk.target_watermarks = TargetWatermarks(answered_seq=desk.seq - 1)
     for instrument in desk.instrument_list:
         withdraw_entries(desk, instrument)
 
         # Its stop and take-profit stay only with an open position.
         if instrument.goal.source == "strategy" and not instrument.trade:
             instrument.goal.levels = None
-            instrument.goal.new_levels = None
+            instrument.goal.pending_levels = None
 
 
 def return_to_strategy(desk: Desk, instrument: InstrumentState) -> None:
     """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
-    stated = instrument.signal.stated or StatedTarget(Target(instrument=instrument.name, legs=()), desk.cause)
+    stated = instrument.signal.latest_target or ReceivedTarget(Target(instrument=instrument.name, legs=()), desk.cause)
     if stated.is_locked_out:  # its own reason is about the position that has ended
         flat = replace(stated.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
-        stated = replace(stated, target=flat, stated_at=desk.now)
+        stated = replace(stated, target=flat, received_at=desk.now)
     if instrument.goal.source == "vote":
         reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", stated.target.reason)))
         stated = replace(stated, target=replace(stated.target, reason=reason[:MAX_NOTE_CHARS]))
@@ -260,7 +260,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     signal.vote = vote
     signal.is_vote_followed = False
     signal.locked_side = 0
-    instrument.goal.sized_at = 0
+    instrument.goal.sized_seq = 0
     agenda.mark_dirty(desk, instrument)
 
 
@@ -276,9 +276,9 @@ def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
     it.
     """
-    vote = votes.vote_on(desk, instrument)
+    vote = votes.current_vote(desk, instrument)
     settings = desk.book.strategy
-    stated = instrument.signal.stated
+    stated = instrument.signal.latest_target
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in instrument.restrictions:
         return False
     if settings.rule == "none":
@@ -296,9 +296,9 @@ def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
 def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
     # No vote applies to a manual trade. Of a routed symbol's listings, only the one that trades follows it.
-    if instrument.goal.request or instrument is not instrument.routed_listing:
+    if instrument.goal.is_manual or instrument is not instrument.routed_listing:
         return
-    vote = votes.vote_on(desk, instrument)
+    vote = votes.current_vote(desk, instrument)
     has_rule = desk.book.strategy.rule != "none"
 
     # An override lasts as long as its vote. Without a rule, the position stays until the next vote.
@@ -314,9 +314,9 @@ def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     trade = instrument.trade
     if vote and trade and not trade.ended_by and votes.closes(desk, instrument, trade.side):
         if instrument.goal.side == trade.side:  # otherwise the strategy has left it first
-            trade.left_for = votes.reason_of(vote)
+            trade.exit_reason = votes.reason_of(vote)
         trade.ended_by = "target"
-        trade.rolled = None
+        trade.pending_roll = None
         instrument.trade = trade if instrument.position.quantity else None
 
 
@@ -325,7 +325,7 @@ def _adopt_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached)
     side = SIDES[vote.action]
     size = 0.0 if side < 0 and not instrument.is_shortable else float(side)
     target = Target(instrument=instrument.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
-    stated = StatedTarget(target, vote.id, stated_at=vote.observed_at)
+    stated = ReceivedTarget(target, vote.id, received_at=vote.observed_at)
     adopt(desk, instrument, stated, max(valuation.equity(desk), ZERO), "vote")
     instrument.signal.is_vote_followed = True
 
@@ -352,29 +352,31 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
     expected = votes.expected_weights(desk)
     equity = max(valuation.equity(desk), ZERO)
     tolerance_pct = desk.book.consensus.tolerance_pct
-    desk.received.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    desk.target_watermarks.weights_expire_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
 
     for name, instrument in sorted(desk.instruments.items()):
         weight = weights.get(name, 0.0)
 
         # A changed weight is a new target. So is one that awaits an auction, or that risk has refused.
-        is_pending = name in desk.scheduled or (instrument.deferral and not instrument.deferral.awaits_exits_since)
+        is_pending = name in desk.auction_targets or (
+            instrument.deferral and not instrument.deferral.awaits_exits_since
+        )
         if weight * scale != expected.get(name, 0.0) or is_pending:
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
             take_target(
                 desk,
                 instrument,
-                StatedTarget(target, vote.id, "weight", scale, tolerance_pct, vote=vote.id, stated_at=desk.now),
+                ReceivedTarget(target, vote.id, "weight", scale, tolerance_pct, vote_id=vote.id, received_at=desk.now),
                 equity,
             )
             continue
 
         # The goal stays. It learns the weight that its position has now, in case its rest has to be sized again.
         leg = instrument.goal.market_leg
-        if weight and leg and leg.is_approved and not instrument.goal.request:
+        if weight and leg and leg.is_approved and not instrument.goal.is_manual:
             leg.size = abs(weight * scale)
-            if stated := instrument.signal.stated:
+            if stated := instrument.signal.latest_target:
                 stated.target = replace(stated.target, legs=(Leg(size=weight),))
                 stated.scale = scale
 
@@ -389,7 +391,7 @@ def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: 
 
 def expire_weights(desk: Desk) -> None:
     """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
-    desk.received.votes_end_at = NEVER
+    desk.target_watermarks.weights_expire_at = NEVER
     for instrument in desk.instrument_list:
         missed.report_unreached(desk, instrument, "the vote has expired first")
         withdraw_entries(desk, instrument)

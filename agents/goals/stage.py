@@ -61,7 +61,7 @@ def on_event(desk: Desk, event: Event) -> None:
     match event:
         case ConsensusReached():
             sources.record_vote(desk, event)
-        case ConsensusFailed() if desk.now >= desk.received.votes_end_at:
+        case ConsensusFailed() if desk.now >= desk.target_watermarks.weights_expire_at:
             sources.expire_weights(desk)
         case ModelStageChanged():
             sources.void_votes(desk, event)
@@ -99,9 +99,9 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
     `is_up_to_date` is False while the book waits for a backlog, a bar or an answer. The exit rules then wait too.
     """
     target = instrument.goal.target
-    if instrument.goal.lapses_at < NEVER or (target and target.until):
+    if instrument.goal.entries_expire_at < NEVER or (target and target.until):
         progress.follow_deadlines(desk, instrument)
-    if instrument.trade and instrument.trade.rolled:
+    if instrument.trade and instrument.trade.pending_roll:
         rolls.end_if_over(desk, instrument, instrument.trade)
 
     # Control passes from an operator to the vote or the strategy, and between those two.
@@ -118,7 +118,7 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
 
 def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
     """Adapt an instrument's goal to new settings. An open position keeps its stop and its take-profit."""
-    progress.size_again(instrument)
+    progress.reset_entry_sizes(instrument)
     conversions.round_legs(desk, instrument)
     if instrument is instrument.primary:
         _adapt_vote(desk, instrument, old)

@@ -13,7 +13,7 @@ from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import OpenQuestion
-from quorum.agents.state.goals import StatedReason
+from quorum.agents.state.goals import TradeReason
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -22,25 +22,25 @@ from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import QuestionAsked
 
 
-def vote_on(desk: Desk, instrument: InstrumentState) -> ConsensusReached | None:
+def current_vote(desk: Desk, instrument: InstrumentState) -> ConsensusReached | None:
     """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
     signal = instrument.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
 
 
-def reason_of(vote: ConsensusReached) -> StatedReason:
+def reason_of(vote: ConsensusReached) -> TradeReason:
     """Return a vote as the reason for a trade."""
     text = f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f})"
-    return StatedReason(text, vote.observed_at, vote.id)
+    return TradeReason(text, vote.observed_at, vote.id)
 
 
-def backing(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
+def supporting_vote(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
     """Return the models' current vote if it supports this direction and may affect the entry's size and stop; else
     None.
     """
-    vote = vote_on(desk, instrument)
+    vote = current_vote(desk, instrument)
     goal = instrument.goal
-    return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.request else None
+    return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.is_manual else None
 
 
 def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
@@ -49,9 +49,9 @@ def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
     The factor is 0.5 without a supporting vote. It is 1 for a book without models, a manual trade or a portfolio
     weight.
     """
-    if not desk.book.analysts.models or instrument.goal.request or instrument.goal.unit == "weight":
+    if not desk.book.analysts.models or instrument.goal.is_manual or instrument.goal.unit == "weight":
         return 1.0
-    vote = backing(desk, instrument, side)
+    vote = supporting_vote(desk, instrument, side)
     return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint) if vote else 0.5
 
 
@@ -62,7 +62,7 @@ def _needs_support(desk: Desk) -> bool:
 
 def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote forbids entries in this direction, which also cancels open entry orders."""
-    if not (vote := vote_on(desk, instrument)) or instrument.goal.request:
+    if not (vote := current_vote(desk, instrument)) or instrument.goal.is_manual:
         return False
     return SIDES[vote.action] == -side or (
         vote.action == "HOLD" and desk.book.strategy.hold_exits and _needs_support(desk)
@@ -79,9 +79,9 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
 
     A futures roll needs no new supporting vote.
     """
-    if not _needs_support(desk) or instrument.goal.request or (instrument.trade and instrument.trade.rolled):
+    if not _needs_support(desk) or instrument.goal.is_manual or (instrument.trade and instrument.trade.pending_roll):
         return not vetoes(desk, instrument, side)
-    vote = vote_on(desk, instrument)
+    vote = current_vote(desk, instrument)
 
     # The vote must be for this side, and the side must not have been given up since that vote, as after a stop.
     return vote is not None and SIDES[vote.action] == side != instrument.signal.locked_side
@@ -89,7 +89,9 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
 
 def _waits_for_vote(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entry waits for a pending vote. A manual trade and a roll do not."""
-    return desk.book.waits_for_votes and not (instrument.goal.request or (instrument.trade and instrument.trade.rolled))
+    return desk.book.waits_for_votes and not (
+        instrument.goal.is_manual or (instrument.trade and instrument.trade.pending_roll)
+    )
 
 
 def _stale_at(desk: Desk, lead: InstrumentState) -> int:
@@ -97,7 +99,7 @@ def _stale_at(desk: Desk, lead: InstrumentState) -> int:
     return lead.clock.after(lead.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
 
 
-def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
+def premarket_question_at(desk: Desk, instrument: InstrumentState) -> int:
     """Return when the models will be asked before the market opens, if an entry should wait for that
     vote; otherwise 0.
     """
@@ -111,7 +113,7 @@ def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
     return schedule.next_at if desk.now < schedule.next_at < until else 0
 
 
-def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
+def entry_waits_until(desk: Desk, instrument: InstrumentState) -> int:
     """Return until when a market entry waits for the models' pending vote, in ns; 0 if it does not wait.
 
     Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
@@ -159,7 +161,7 @@ def expected_weights(desk: Desk) -> dict[str, float]:
         is_held_up = desk.restriction_on(instrument, "stop", "close") or (
             instrument.deferral and not instrument.deferral.awaits_exits_since
         )
-        later = desk.scheduled.get(name)
+        later = desk.auction_targets.get(name)
         leg = None if is_held_up else goal.market_leg
 
         # A weight that has no approved quantity yet counts as stated. Otherwise its quantity counts at the last price.

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.votes import vote_on
+from quorum.agents.goals.votes import current_vote
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import count_and_mean_sentiment, newest_texts
 from quorum.agents.instrument import InstrumentState
@@ -36,7 +36,7 @@ def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situati
     name = instrument.primary.name
     market = instrument.primary.market
     now = desk.now
-    vote = vote_on(desk, instrument)
+    vote = current_vote(desk, instrument)
     regime = regime_of(market)
     texts = newest_texts(desk, name)
     return Situation(

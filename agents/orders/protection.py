@@ -6,8 +6,8 @@ without its stop.
 
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
-from quorum.agents.goals.following import follows_ticks, trails_of
-from quorum.agents.goals.levels import tightest
+from quorum.agents.goals.following import follows_ticks, trailing_distances
+from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import wait_for_backoff
 from quorum.agents.orders.requests import cancel, place_protection
@@ -44,7 +44,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
 def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, entry_id: str) -> None:
     """Give an open lot the stop and take-profit of the whole position. An add that came with a nearer stop keeps it."""
     lot = instrument.orders.lots[entry_id]
-    stop = tightest(lot.side, trade.stop, trade.stops.get(entry_id))
+    stop = tighter_stop(lot.side, trade.stop, trade.stops_by_entry.get(entry_id))
     lot.stop = PriceLevel(stop) if stop else None
     lot.take_profit = PriceLevel(trade.take_profit) if trade.take_profit else None
 
@@ -52,7 +52,7 @@ def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, en
     lot.trails = ()
     if follows_ticks(desk):
         atr = trade.exit_state.atr if trade.exit_state else ZERO
-        lot.trails = trails_of(desk, instrument, trade.trail_pct, atr)
+        lot.trails = trailing_distances(desk, instrument, trade.trail_pct, atr)
 
 
 def forget_closed_lots(desk: Desk, instrument: InstrumentState) -> None:
@@ -110,4 +110,4 @@ def _exit_kind(trade: Trade | None, role: OrderRole, level: PriceLevel) -> ExitK
     """Return what has set a level of an open position: the strategy, or for a stop perhaps one of the book's exits."""
     if role != "stop":
         return "rule_take_profit"
-    return trade.widest_kind if trade and level.price == trade.widest_stop else "rule_stop"
+    return trade.widest_stop_kind if trade and level.price == trade.widest_stop else "rule_stop"

@@ -12,7 +12,7 @@ from decimal import Decimal
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, votes
-from quorum.agents.goals.levels import protection_of
+from quorum.agents.goals.levels import entry_protection
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.requests import cancel
@@ -220,7 +220,7 @@ def _wanted_entries(instrument: InstrumentState) -> list[OrderIntent]:
         if is_reducing or is_behind_reversal or is_reached:
             continue
 
-        stop, take_profit = protection_of(instrument, leg)
+        stop, take_profit = entry_protection(instrument, leg)
         if leg is goal.market_leg:
             params = OrderParams("entry", side)
         else:
@@ -249,7 +249,7 @@ def _has_fitting_quantity(instrument: InstrumentState, order: Order, entry: Orde
     # An untouched resting order is replaced if its leg is sized anew, since a second order for the difference would
     # need another stop and pay another minimum fee. Only a futures roll enters in several orders.
     is_resting = bool(order.params.limit or order.params.trigger) and not order.has_filled
-    is_roll = instrument.trade is not None and instrument.trade.rolled is not None
+    is_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
     if is_resting and not (entry.leg.is_approved or is_roll):
         return order.open_quantity == entry.quantity
     return order.open_quantity <= entry.quantity
@@ -275,11 +275,11 @@ def _wait_for_vote(desk: Desk, entry: OrderIntent) -> bool:
 
     # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
     if entry.leg is instrument.goal.market_leg:
-        if question_at := votes.question_before_open(desk, instrument):
+        if question_at := votes.premarket_question_at(desk, instrument):
             # It is not postponed as well, or a portfolio's entries at other venues would miss their open.
             agenda.set_timer(desk, question_at, instrument)
             return True
-        if vote_due_at := votes.awaited_until(desk, instrument):
+        if vote_due_at := votes.entry_waits_until(desk, instrument):
             agenda.postpone(desk, instrument)
             agenda.set_timer(desk, vote_due_at, instrument)
             return True
@@ -312,13 +312,19 @@ def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
 
     # In these books, a fill can affect more than this instrument's orders.
     has_entries_elsewhere = not desk.open_entries.keys() <= orders.working.keys()
-    if desk.needs_regular_decisions or desk.watches_losses or desk.exits or desk.scheduled or has_entries_elsewhere:
+    if (
+        desk.needs_regular_decisions
+        or desk.watches_losses
+        or desk.exits
+        or desk.auction_targets
+        or has_entries_elsewhere
+    ):
         return False
 
     # A goal is plain if it is the strategy's, has no prices to watch, and nothing is in its way.
     has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs
     is_restricted = instrument.restrictions or desk.breakers.restrictions
-    has_open_issue = instrument.doubted_fills or instrument.deferral
+    has_open_issue = instrument.suspect_fills or instrument.deferral
     is_special = goal.source != "strategy" or instrument.spec.expiry or instrument.is_routed
     if has_levels or is_restricted or has_open_issue or is_special:
         return False

@@ -37,7 +37,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     # They need its id, so its request is emitted first and then moved behind them.
     desk.events.pop()
     if instrument.goal.timing:
-        auctions.point_out_missed_close(desk, instrument, request)
+        auctions.warn_of_missed_close(desk, instrument, request)
     if entry.stop:
         place_protection(desk, instrument, request.id, "stop", entry.stop)
     if entry.take_profit:
@@ -92,7 +92,7 @@ def _new_lot(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     if following.follows_ticks(desk):
         levels = instrument.goal.levels if entry.leg is instrument.goal.market_leg else entry.leg.levels
         trail_pct = levels.trail_pct if levels else None
-        lot.trails = following.trails_of(desk, instrument, trail_pct, measured_atr(desk, instrument))
+        lot.trails = following.trailing_distances(desk, instrument, trail_pct, measured_atr(desk, instrument))
     return lot
 
 
@@ -129,7 +129,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
 
     # A target that was meant for an auction may have come too late for it.
     if instrument.goal.timing:
-        auctions.point_out_missed_close(desk, instrument, request)
+        auctions.warn_of_missed_close(desk, instrument, request)
 
 
 def place_protection(
@@ -211,7 +211,7 @@ def _may_act_on_news(desk: Desk, instrument: InstrumentState) -> bool:
     A simulated venue does not fill such an order at a price from before that knowledge.
     """
     book = desk.book
-    if instrument.goal.request or book.strategy.rule == "external":
+    if instrument.goal.is_manual or book.strategy.rule == "external":
         return True
     scored_texts = desk.texts.tones
     if not scored_texts:

@@ -12,9 +12,9 @@ from quorum.agents import agenda, valuation
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
 from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
-from quorum.agents.goals.levels import price_of
+from quorum.agents.goals.levels import level_price
 from quorum.agents.goals.progress import drop_leg
-from quorum.agents.goals.sizer import is_too_small, kept
+from quorum.agents.goals.sizer import is_too_small, keepable_position
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
@@ -59,7 +59,7 @@ def obtain_approvals(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Appr
 
     if needs_confirmation(desk, instrument, side, size):
         # A manual trade that is already the goal is cut to below the threshold, if that saves asking.
-        smaller = _cut_below_threshold(desk, instrument, side, size) if instrument.goal.request else None
+        smaller = _cut_below_threshold(desk, instrument, side, size) if instrument.goal.is_manual else None
         if smaller is None:
             _propose_to_person(desk, entry, size)
             return None
@@ -127,7 +127,7 @@ def _poll_risk_file(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Pendi
         agenda.postpone(desk, instrument)
         return None
 
-    stop = price_of(entry.stop, leg.price, -leg.side)
+    stop = level_price(entry.stop, leg.price, -leg.side)
     notional = float(size.quantity * size.unit_value)
     request_id = _request_check(desk, instrument, leg.key, size.quantity, notional, leg.price, stop)
     desk.risk_state.current_check = RiskFileCheck(instrument.name, request_id)
@@ -143,7 +143,7 @@ def poll_risk_file_about_stop(
     """
     # A request about a stop is stored like one about an entry of no size, with the stop as its trigger.
     leg_key = LegKey(side, size=0.0, limit=None, trigger=stop)
-    quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
+    quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
     notional = float(quantity * valuation.unit_value(desk, instrument, entry_price))
 
     check = _approval_for(instrument.pending.risk_file_checks, leg_key)
@@ -326,7 +326,7 @@ def ask_person(
         quantity=plain(quantity),
         notional=to_cent(max(quantity * unit_value, CENT)),
         expires_at=expires_at,
-        request=instrument.goal.request,
+        request=instrument.goal.request_id,
         breaker=desk.restriction_on(instrument, "ask"),
         **manual_trade_fields,
     )
@@ -405,7 +405,7 @@ def _end_confirmation(
         manual_request_id = manual_request.id
         instrument.pending.manual_trade = None
     else:
-        manual_request_id = instrument.goal.request
+        manual_request_id = instrument.goal.request_id
         instrument.pending.confirmations.remove(confirmation)
     is_add = confirmation.position_when_asked != 0
     decisions.log_rejection(desk, instrument, confirmation.proposal_id, rejection, manual_request_id, is_add=is_add)

@@ -11,7 +11,7 @@ from math import fsum
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.sizer import kept
+from quorum.agents.goals.sizer import keepable_position
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.ledger.money import ZERO, exact
@@ -64,7 +64,7 @@ def _wanted_long_weight(desk: Desk, instrument: InstrumentState) -> float:
 
     # A goal without an entry at the market may still keep a position that the book has.
     if goal.side > 0 and goal.market_leg is None:
-        sizes.append(kept(instrument, 1).size)
+        sizes.append(keepable_position(instrument, 1).size)
     size = max(sizes, default=0.0)
 
     # Any size but a weight is a fraction of a full position, which is `order_pct` percent of equity.

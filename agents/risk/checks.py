@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
 from quorum.agents.desk import Desk
-from quorum.agents.goals.levels import price_of
+from quorum.agents.goals.levels import level_price
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import Reason, Rejection
@@ -287,11 +287,11 @@ def _check_take_profit_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | 
 def _check_entry_reward(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check an entry against `min_reward_to_risk`. A futures roll is exempt, since it passed when it opened."""
     instrument = entry.instrument
-    if instrument.trade and instrument.trade.rolled:
+    if instrument.trade and instrument.trade.pending_roll:
         return None
     leg = entry.leg
-    stop = price_of(entry.stop, leg.price, -leg.side)
-    take_profit = price_of(entry.take_profit, leg.price, leg.side)
+    stop = level_price(entry.stop, leg.price, -leg.side)
+    take_profit = level_price(entry.take_profit, leg.price, leg.side)
     min_ratio = desk.exact["min_reward_to_risk"]
     result = check_reward_to_risk(min_ratio, leg.price, stop, take_profit, instrument.spec.tick_size)
 

@@ -8,7 +8,7 @@ from decimal import ROUND_UP, Decimal
 from msgspec.structs import asdict, replace
 
 from quorum.agents import agenda, valuation
-from quorum.agents.breakers.timetable import flat_span
+from quorum.agents.breakers.timetable import flat_period
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, styles
 from quorum.agents.goals.levels import is_voted_stop
@@ -92,7 +92,7 @@ def approve_entry(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> TradeAp
         limit_price=params.limit or entry.style_limit,
         style=desk.book.execution.style if entry.style_limit else "",
         routes=entry.routes,
-        request=instrument.goal.request,
+        request=instrument.goal.request_id,
         trigger_price=params.trigger,
         collar_price=worst_price,
         adds_to=plain(instrument.position_with_entries(params.side)) or None,
@@ -129,10 +129,10 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
         expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
 
     # No entry may fill once the book must be flat for the night, or outside its trading hours.
-    entries_end_at, _ = flat_span(desk, instrument)
+    entries_end_at, _ = flat_period(desk, instrument)
     if instrument.entry_hours:
         entries_end_at = min(entries_end_at, instrument.entry_hours.closes_at(desk.now))
-    expires_at = before_close(min(expires_at, instrument.goal.lapses_at), entries_end_at)
+    expires_at = before_close(min(expires_at, instrument.goal.entries_expire_at), entries_end_at)
     return expires_at if expires_at < LATEST_NS else 0
 
 
@@ -163,7 +163,7 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
     instrument = entry.instrument
     goal = instrument.goal
     retry_when = proposed_again(rejection.reason)
-    ends_manual_trade = bool(goal.request) and retry_when is not When.EXIT  # it gets one try, but may wait for exits
+    ends_manual_trade = goal.is_manual and retry_when is not When.EXIT  # it gets one try, but may wait for exits
 
     # A rejection that only repeats the previous one is logged once an hour, or once a bar if bars are longer.
     # A proposal that is already in the log always gets its rejection.
@@ -233,7 +233,7 @@ def log_rejected_entry(desk: Desk, entry: OrderIntent, rejection: Rejection) -> 
         rejection = replace(rejection, checks=all_failed_checks(desk, entry, rejection))
     proposal_id = propose_entry(desk, entry)
     is_add = instrument.position_with_entries(entry.params.side) != 0
-    log_rejection(desk, instrument, proposal_id, rejection, instrument.goal.request, is_add=is_add)
+    log_rejection(desk, instrument, proposal_id, rejection, instrument.goal.request_id, is_add=is_add)
 
 
 def log_rejection(

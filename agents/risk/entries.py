@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.progress import settle_for
+from quorum.agents.goals.progress import fix_entry_quantity
 from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
@@ -229,7 +229,7 @@ def _approve(headroom: Headroom, entry: OrderIntent, size: ApprovedSize, allocat
 
     if size.is_final:
         # A leg's quantity is the whole position, so it shrinks by what was cut from this order.
-        settle_for(instrument, entry.leg, entry.leg.quantity - entry.quantity + size.quantity)
+        fix_entry_quantity(instrument, entry.leg, entry.leg.quantity - entry.quantity + size.quantity)
     return decisions.approve_entry(headroom.desk, entry, size)
 
 
@@ -276,7 +276,7 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
         return _too_small_rejection(instrument.spec, headroom.equity, tightest, quantity, notional, full_limits)
 
     # A limit that frees up by itself does not settle the size of a weight or a roll. The rest is entered later.
-    is_roll = instrument.trade is not None and instrument.trade.rolled is not None
+    is_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
     enters_in_steps = instrument.goal.unit == "weight" or is_roll
     is_final = not (tightest and tightest.is_temporary and enters_in_steps)
     max_notional = _max_notional_at_fill(rooms, allocation, exposure.notional_on(side), notional)

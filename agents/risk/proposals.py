@@ -5,7 +5,7 @@ from quorum.agents.goals import votes
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.state.goals import Goal, StatedReason
+from quorum.agents.state.goals import Goal, TradeReason
 from quorum.agents.state.orders import OrderParams
 from quorum.ledger.money import FINEST_TICK, plain
 from quorum.schemas.events.decisions import TradeProposed
@@ -40,9 +40,9 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
     params = entry.params
 
     reason = _entry_reason(desk, instrument)
-    if instrument.trade and instrument.trade.rolled and name in desk.predecessors:
+    if instrument.trade and instrument.trade.pending_roll and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
-    backing_vote = votes.backing(desk, instrument, params.side) if instrument.signal.vote else None
+    backing_vote = votes.supporting_vote(desk, instrument, params.side) if instrument.signal.vote else None
     is_add = instrument.position_with_entries(params.side) != 0
 
     proposal = desk.emit(
@@ -61,7 +61,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
         adds=is_add,
         weight=_wanted_weight(goal),
         consensus=_vote_id(desk, instrument),
-        request=goal.request,
+        request=goal.request_id,
         needs_confirmation=needs_confirmation,
     )
     if desk.keeps_trades and not is_add:
@@ -73,10 +73,10 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
 def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
     """Return the reasons of the target and the vote behind an entry, as one text."""
     goal = instrument.goal
-    vote = votes.vote_on(desk, instrument) if desk.has_voters else None
+    vote = votes.current_vote(desk, instrument) if desk.has_voters else None
 
     # A manual trade owes nothing to the vote, and a goal that comes from the vote already has its reason.
-    if vote is None or goal.request or goal.source == "vote":
+    if vote is None or goal.is_manual or goal.source == "vote":
         return _dated_text(instrument, goal.reason)
 
     # The one that has set the entry off comes first. In mode `advisory` a vote can only veto, so it never has.
@@ -88,11 +88,11 @@ def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
 
 def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
     """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
-    if instrument.goal.request:  # a manual trade
+    if instrument.goal.is_manual:
         return ""
-    if vote := votes.vote_on(desk, instrument):
+    if vote := votes.current_vote(desk, instrument):
         return vote.id
-    return instrument.signal.stated.vote if instrument.signal.stated else ""
+    return instrument.signal.latest_target.vote_id if instrument.signal.latest_target else ""
 
 
 # Exits
@@ -119,19 +119,19 @@ def propose_exit(
         reason=_dated_text(instrument, reason),
         exit_kind=exit_kind,
         weight=None if is_forced else _wanted_weight(goal),
-        consensus=reason.vote,
-        request="" if is_forced or exit_kind else goal.request,  # an operator requests only plain closes
+        consensus=reason.vote_id,
+        request="" if is_forced or exit_kind else goal.request_id,  # an operator requests only plain closes
         needs_confirmation=needs_confirmation,
     )
 
 
-def _exit_reason(desk: Desk, instrument: InstrumentState, params: OrderParams) -> tuple[StatedReason, ExitKind | None]:
+def _exit_reason(desk: Desk, instrument: InstrumentState, params: OrderParams) -> tuple[TradeReason, ExitKind | None]:
     """Return what has caused an exit, and its kind. The kind is None for a plain close."""
     trade = instrument.trade
     ended_by = trade.ended_by if trade else None
     restriction = desk.restriction_on(instrument, "close")
     if restriction or ended_by == "long only":
-        return StatedReason(f"the position must be closed: {restriction or 'not shortable'}"), None
+        return TradeReason(f"the position must be closed: {restriction or 'not shortable'}"), None
     if params.limit:
         return instrument.goal.reason, "limit_exit"
 
@@ -142,13 +142,13 @@ def _exit_reason(desk: Desk, instrument: InstrumentState, params: OrderParams) -
     # One of the book's exit rules has closed the position.
     exit_state = trade.exit_state if trade else None
     if ended_by == "exit" and exit_state and exit_state.exit_kind:
-        return StatedReason(exit_state.reason), exit_state.exit_kind
+        return TradeReason(exit_state.reason), exit_state.exit_kind
     if ended_by == "time limit":
-        return StatedReason("its time is up"), "time_exit"
-    return StatedReason("the rest of its position was stopped or closed"), "early_exit"
+        return TradeReason("its time is up"), "time_exit"
+    return TradeReason("the rest of its position was stopped or closed"), "early_exit"
 
 
-def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) -> tuple[StatedReason, ExitKind | None]:
+def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) -> tuple[TradeReason, ExitKind | None]:
     """Return why the strategy, the vote or an operator wants less of a position, and the kind of exit.
 
     The kind is None if the whole position is closed.
@@ -159,15 +159,15 @@ def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) ->
     is_partial = goal.side == position_side and goal.max_quantity != 0 and not is_ending
 
     reason = goal.reason
-    signal_end = instrument.ending
-    if trade and trade.left_for and not (is_partial or goal.request):
+    signal_end = instrument.signal_end
+    if trade and trade.exit_reason and not (is_partial or goal.is_manual):
         # The goal may have changed again since the strategy gave the position up.
-        reason = trade.left_for
+        reason = trade.exit_reason
     elif goal.side == 0 and signal_end.side == position_side and signal_end.at >= reason.given_at:
         # The goal's reason is older than the end of its signal, so it speaks for the entry and not for this exit.
-        reason = StatedReason("its entry has filled after the signal ended")
+        reason = TradeReason("its entry has filled after the signal ended")
     if not reason.text:
-        reason = StatedReason("a smaller position is wanted" if is_partial else "no target wants the position")
+        reason = TradeReason("a smaller position is wanted" if is_partial else "no target wants the position")
 
     if not is_partial:
         return reason, None
@@ -177,7 +177,7 @@ def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) ->
 # Both
 
 
-def _dated_text(instrument: InstrumentState, reason: StatedReason) -> str:
+def _dated_text(instrument: InstrumentState, reason: TradeReason) -> str:
     """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
     is_outdated = 0 < reason.given_at < instrument.primary.market.closed_at
     if not (reason.text and is_outdated):

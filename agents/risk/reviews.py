@@ -7,7 +7,7 @@ from typing import Literal
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import rescale
-from quorum.agents.goals.sizer import kept, loss_at_stop
+from quorum.agents.goals.sizer import keepable_position, loss_at_stop
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import RETRY_S, Rejection
 from quorum.agents.risk import decisions
@@ -42,7 +42,9 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
 def rescale_weights(desk: Desk) -> None:
     """Rescale the unfinished entries of a rebalance after the risk limits have changed, keeping their proportions."""
     targets = {
-        name: signal.stated for name, signal in desk.signals.items() if signal.stated and signal.stated.unit == "weight"
+        name: signal.latest_target
+        for name, signal in desk.signals.items()
+        if signal.latest_target and signal.latest_target.unit == "weight"
     }
     # The target for a weight has one leg, whose size is that weight.
     weights = {name: leg.size for name, received in targets.items() for leg in received.target.legs if leg.size}
@@ -61,7 +63,7 @@ def review_wider_stop(
 
     The result is `pending` while the user's risk file has yet to answer.
     """
-    entry_price = trade.rolled.entry_price if trade.rolled else instrument.entry_price()
+    entry_price = trade.pending_roll.entry_price if trade.pending_roll else instrument.entry_price()
     entry_price = max(entry_price, FINEST_TICK)
 
     # A stop that can lose money must meet every limit that an entry's stop must meet.
@@ -100,7 +102,7 @@ def _wide_stop_rejection(
         unit_loss = loss_at_stop(desk, instrument, side, entry_price, PriceLevel(stop)) if stop else float(entry_price)
         if isinstance(unit_loss, Rejection):
             return too_wide
-        quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
+        quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
         loss = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
         if loss * 100 > valuation.equity(desk) * max_risk_pct:
             return too_wide

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.conversions import move_to_listing, tried_at
+from quorum.agents.goals.conversions import move_to_listing, trial_goal
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
@@ -100,7 +100,7 @@ def _dry_run_at(desk: Desk, listing: InstrumentState, entry: OrderIntent) -> App
     else:
         single_leg_goal = replace(goal, market_leg=None, resting_entries=[leg])
 
-    with tried_at(listing, single_leg_goal):
+    with trial_goal(listing, single_leg_goal):
         if rejection := size_entries(desk, listing, max(valuation.equity(desk), ZERO)):
             return rejection
         return dry_run(desk, OrderIntent(listing, leg, entry.params, leg.quantity, leg.stop, leg.take_profit))

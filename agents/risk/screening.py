@@ -8,7 +8,7 @@ from msgspec import Struct
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import styles
-from quorum.agents.goals.progress import settle_for
+from quorum.agents.goals.progress import fix_entry_quantity
 from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
@@ -90,7 +90,7 @@ def check_entries(
             continue
 
         # A leg whose limit order has ended unfilled is priced again with the next bar.
-        if instrument.market.closed_until < entry.leg.waits_for_bar:
+        if instrument.market.closed_until < entry.leg.retry_bar_end_s:
             instrument.watch_next_close()
             blocked_sides.append(side)
             continue
@@ -121,12 +121,12 @@ def _drop_small_add(desk: Desk, entry: OrderIntent) -> None:
         notional = entry.quantity * valuation.unit_value(desk, instrument, leg.price)
         rejection = Rejection("too small", limit_name, f"{minimum:f}", str(to_cent(notional)))
         decisions.log_rejected_entry(desk, entry, rejection)
-    settle_for(instrument, leg, leg.quantity - entry.quantity)
+    fix_entry_quantity(instrument, leg, leg.quantity - entry.quantity)
 
 
 def _is_new_signal(entry: OrderIntent) -> bool:
     """Return whether an entry opens a new position for the strategy. An add, a roll and a manual trade do not."""
     instrument = entry.instrument
     is_add = instrument.position_with_entries(entry.leg.side) > 0
-    is_roll = instrument.trade is not None and instrument.trade.rolled is not None
-    return not (is_add or is_roll or instrument.goal.request)
+    is_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
+    return not (is_add or is_roll or instrument.goal.is_manual)

@@ -28,5 +28,5 @@ def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _takes_slot(instrument: InstrumentState) -> bool:
     """Return whether an instrument has a position or a working entry, or a future is being rolled into it."""
-    is_rolling_in = instrument.trade is not None and instrument.trade.rolled is not None
+    is_rolling_in = instrument.trade is not None and instrument.trade.pending_roll is not None
     return bool(instrument.position_with_entries(1) or instrument.position_with_entries(-1) or is_rolling_in)

@@ -3,91 +3,112 @@
 from decimal import Decimal
 from typing import Literal, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.decisions import BreakerResponse
 
-Peaks = list[tuple[int, float]]
-"""The values that may still be the highest of a rolling window, each after its slot; see `breakers.windows`."""
+RollingMax = list[tuple[int, float]]
+"""The values that may yet be a rolling window's maximum, as (time slot, value), highest first; see `windows.py`."""
+
+
+class RepeatedBreach(NamedTuple):
+    """A breach of a breaker's limit while that breaker was already open."""
+
+    open_until: int = 0
+    """The breach keeps the breaker open until this time."""
+    value: float = 0.0
 
 
 class Restriction(Struct, frozen=True):
-    """A restriction on one instrument or on the whole book. None holds back an exit or a stop."""
+    """A restriction on one instrument or on the whole book. No restriction blocks an exit or a stop."""
 
     source: Literal["operator", "breaker", "calendar"]
     response: BreakerResponse
     until: int = NEVER
-    last_breach: tuple[int, float] = 0, 0.0
-    """If a breaker's limit was broken again while it was open: until when that keeps it open, and the value."""
+    repeated_breach: RepeatedBreach = field(default=RepeatedBreach(), name="last_breach")
 
 
-class Doubt(Struct, frozen=True):
+class PositionDoubt(Struct, frozen=True):
     """A reason why the venue may hold another position than the book, such as a fill that was not booked."""
 
     key: str
-    """The instrument, or the book's name if it may be any."""
+    """This is the instrument, or the book's name if it may be any."""
     quantity: Decimal | None = None
-    """The signed quantity that the book lacks; None if it is unknown."""
-    fill: str = ""
-    """The id under which the executor may still send a corrected fill."""
+    """The book lacks this signed quantity. It is None if unknown."""
+    fill_id: str = field(default="", name="fill")
+    """The executor may still send a corrected fill under this id."""
 
 
-class Markup(NamedTuple):
-    """How a position is valued while a part of it was bought after its instrument's last price."""
+class SuspectFill(NamedTuple):
+    """A fill whose price was far from the market. Later market data may yet explain it."""
+
+    filled_at: int
+    price: float
+
+
+class FillMarkup(NamedTuple):
+    """How a position is valued while some of it has filled after its instrument's last price."""
 
     priced_at: int = 0
-    """The time of that price. The markup ends with the next one."""
+    """This is the time of that last price. The markup ends with the next one."""
     multiple: float = 1.0
-    """The factor on that price at which the newer part counts at its own fill price."""
+    """At this multiple of the last price, the newly filled quantity counts at its fill price."""
+
+
+class ClosedBar(NamedTuple):
+    """The journal record that has closed a bar, and the book's time then."""
+
+    seq: int
+    closed_at: int
 
 
 class AwaitedBars(Struct):
-    """The bars of one instrument to which a live strategy has not responded yet."""
+    """The bars of one instrument that a live strategy has not answered yet."""
 
-    since: int
-    """When the wait began, in ns."""
-    bars: list[tuple[int, int]] = []
-    """The journal record and the time of the recent ones, oldest first."""
+    waiting_since: int = field(name="since")
+    bars: list[ClosedBar] = []
+    """Only the recent bars are kept, oldest first."""
     has_fresh_answer: bool = False
-    """Whether a recent bar was answered after the newest had come. That answer counts until the next bar."""
+    """This is set if a recent bar was answered after the newest had come. That answer counts until the next bar."""
 
 
 class AwaitedAnswers(Struct):
-    """The bars to which a live strategy has not responded yet, and when its response is overdue."""
+    """The bars that a live strategy has not answered yet, and when its answer is overdue."""
 
     bar_seq: int = 0
-    """The last journal record that has closed a bar."""
+    """This is the last journal record that has closed a bar."""
     unanswered: dict[str, AwaitedBars] = {}
-    """The instruments whose newest bar has no answer."""
+    """This has the instruments whose newest bar has no answer."""
     overdue_at: int = NEVER
-    """While a bar has no answer: when the strategy counts as silent."""
+    """The strategy counts as silent from this time. It is NEVER while no timeout runs."""
 
 
 class Breakers(Struct):
     """The state of the book-wide circuit breakers: equity and its peaks, failure counts and active restrictions."""
 
     equity: float
-    peak: float
-    day_start: float
+    """This is a running estimate in floats, which each price updates."""
+    peak_equity: float = field(name="peak")
+    day_start_equity: float = field(name="day_start")
     day_end: int = 0
-    lost_day_end: int = 0
-    """End of the last day whose loss has tripped its breaker."""
-    floor: float = 0.0
-    """Equity below which a breaker trips."""
-    units: dict[str, float] = {}
-    """By instrument that was active when equity was last added up: what equity gains if its price rises by 1."""
-    recent_peaks: Peaks = []
-    """Of equity, in the last 24 hours."""
+    tripped_day_end: int = field(default=0, name="lost_day_end")
+    """This is the end of the last day whose loss has tripped the daily breaker."""
+    equity_floor: float = field(default=0.0, name="floor")
+    """A loss breaker trips if equity falls below this."""
+    equity_per_point: dict[str, float] = field(default_factory=dict, name="units")
+    """This has, by active instrument, what equity gains if its price rises by 1."""
+    recent_peaks: RollingMax = []
+    """These are the peaks of equity in the last 24 hours."""
     streaks: dict[str, int] = {}
-    """By breaker, the number of losing trades or of failed votes in a row."""
-    samples: dict[str, list[bool]] = {}
-    """By breaker, whether each of the latest orders, verdicts or votes has gone wrong."""
+    """This has, by breaker, the number of losing trades or of failed votes in a row."""
+    recent_outcomes: dict[str, list[bool]] = field(default_factory=dict, name="samples")
+    """This has, by breaker, True for each of the latest orders, verdicts or votes that has gone wrong."""
     breaches: dict[str, float] = {}
-    """The breakers that trip at the end of this moment, each with its worst value."""
+    """These breakers trip at the end of this moment, each with its worst value."""
     restrictions: dict[str, Restriction] = {}
     catching_up_until: int = 0
-    """Until then, the journal has only what was observed during an outage."""
+    """Until this time, the journal has only the backlog of an outage."""
     suspended: dict[str, dict[str, Restriction]] = {}
-    """By instrument that has left the book, the breakers that were open on it. They open again if it returns."""
-    doubts: dict[str, Doubt] = {}
+    """This has, by instrument that has left the book, its open breakers. They open again if it returns."""
+    position_doubts: dict[str, PositionDoubt] = field(default_factory=dict, name="doubts")

@@ -6,7 +6,7 @@ A side is 1 (long) or -1 (short). Only positions have a sign; other quantities a
 from decimal import Decimal
 from typing import Literal, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact
@@ -21,19 +21,20 @@ class PriceLevel(Struct, frozen=True, gc=False):
     price: Decimal | None = None
     distance: Decimal | None = None
     percent: Decimal | None = None
-    """Set if the distance is a share of that fill's price. `distance` is then what it is expected to be."""
+    """This is set if the distance is a share of that fill's price. `distance` is then only an estimate."""
 
 
-class ReceivedTargets(Struct):
-    """What the newest targets were based on. Targets that are based on less are out of date."""
+class TargetWatermarks(Struct):
+    """The newest inputs on which any accepted targets were based. Targets based on older ones are out of date."""
 
-    saw: int = 0
-    """This field and the next are those of the newest `TargetsStated`."""
+    answered_seq: int = field(default=0, name="saw")
+    """The book's strategy has answered the journal up to this record."""
     epoch: int = 0
+    """Of several copies of another program, only those with at least this epoch are obeyed."""
     bar_ends: dict[str, int] = {}
-    """By instrument, the bar that another program had seen when it last stated its target."""
-    votes_end_at: int = NEVER
-    """If the voters give the weights: when their last ones expire."""
+    """This has, by instrument, the end of the newest bar on which another program has based a target."""
+    weights_expire_at: int = field(default=NEVER, name="votes_end_at")
+    """If the voters set a portfolio's weights, their last vote expires at this time."""
 
 
 class AuctionTiming(Struct, frozen=True, gc=False):
@@ -41,62 +42,60 @@ class AuctionTiming(Struct, frozen=True, gc=False):
 
     auction: Auction
     at: int
-    """When a venue without auctions gets its orders. A later order is an ordinary one."""
+    """A venue without auctions gets the orders at this time. A later order is an ordinary one."""
 
 
-class StatedTarget(Struct):
+class ReceivedTarget(Struct):
     """A target position as the strategy sent it, with the unit and scale that turn it into a quantity."""
 
     target: Target
     cause: str
     unit: Unit = "fraction"
     scale: float = 1.0
+    """Risk multiplies all weights of a portfolio by this, so that together they fit the limits."""
     tolerance_pct: float = 0.0
+    """A position within this percentage of equity from its weight is not rebalanced."""
     side: int = 0
-    """The side that it is about."""
+    """This is the side that the target wants, or 0 for flat."""
     is_locked_out: bool = False
-    """Whether the desk has given that side up since."""
-    vote: str = ""
-    """Id of the vote on weights that it comes from."""
+    """This is set once the book has given up that side, as after a stop. The target then enters nothing."""
+    vote_id: str = field(default="", name="vote")
+    """This names the vote on weights that the target comes from, if any."""
     timing: AuctionTiming | None = None
     only_reduces: bool = False
-    """Whether its entries were withdrawn while it waited for its auction."""
-    stated_at: int = 0
-    """When the desk received it."""
+    """This is set if the target's entries were withdrawn while it waited for its auction."""
+    received_at: int = field(default=0, name="stated_at")
     is_superseded: bool = False
-    """Whether what is missing of it is left to a target that waits for its auction, for example a smaller one."""
+    """This is set if a target that waits for its auction, such as a smaller one, takes over the unfilled rest."""
 
 
-class StatedReason(Struct, frozen=True):
+class TradeReason(Struct, frozen=True):
     """Why a position is wanted or left, in the words of the strategy or of the vote."""
 
     text: str = ""
     given_at: int = 0
-    """When it was given. The figures in `text` are those of that time."""
-    vote: str = ""
-    """Id of the vote that it describes, if any."""
+    """The figures in `text` are those of this time."""
+    vote_id: str = field(default="", name="vote")
+    """This names the vote that the text describes, if any."""
 
 
 class LatestSignals(Struct):
-    """The strategy's latest target and the models' latest vote for an instrument.
+    """The strategy's latest target and the models' latest vote for an instrument. A symbol's listings share them."""
 
-    All venues of one symbol share them.
-    """
-
-    stated: StatedTarget | None = None
-    """The strategy's newest target, even if the vote or an operator overrules it."""
+    latest_target: ReceivedTarget | None = field(default=None, name="stated")
+    """The strategy's newest target is stored even while the vote or an operator overrules it."""
     vote: ConsensusReached | None = None
     vote_ends_at: int = 0
     is_vote_followed: bool = False
-    """Whether that vote has been made a goal."""
+    """This is set once the vote has been made a goal."""
     locked_side: int = 0
-    """A side that has ended since that vote. Except in mode `advisory`, it waits for the next one."""
-    was_told_of_stop: bool = False
-    """Whether an alert has said that a resting leg's stop begins only with its fill."""
+    """This side has ended since the vote. Except in mode `advisory`, it needs a new vote to enter again."""
+    has_warned_of_waiting_stop: bool = field(default=False, name="was_told_of_stop")
+    """This is set once an alert has said that a resting leg's stop begins only with its fill."""
 
 
 class LegKey(NamedTuple):
-    """What a wanted order is recognized by when the strategy states it again."""
+    """What a leg is recognized by when the strategy repeats it."""
 
     side: int
     size: float
@@ -104,7 +103,7 @@ class LegKey(NamedTuple):
     trigger: Decimal | None
 
 
-class Rolled(NamedTuple):
+class PendingRoll(NamedTuple):
     """A position that is between two futures contracts, as it was in the expiring one."""
 
     quantity: Decimal
@@ -115,9 +114,7 @@ GoalSource = Literal["strategy", "vote", "operator"]
 
 
 class SizedLeg(Struct):
-    """One wanted order of a strategy's target, with its size converted to a quantity and its prices
-    rounded to ticks.
-    """
+    """One leg of a goal, with its size converted to a quantity and its prices rounded to ticks."""
 
     side: int
     size: float
@@ -125,73 +122,77 @@ class SizedLeg(Struct):
     trigger: Decimal | None = None
     levels: Levels | None = None
     quantity: Decimal = ZERO
-    """The whole position once the leg is reached."""
+    """This is the whole position once the leg is reached, and not the quantity of its order."""
     is_approved: bool = False
-    """Whether risk has approved it. Until then, each attempt sizes it at the prices of its moment."""
+    """Until risk has approved the leg, each attempt sizes it again at the latest prices."""
     price: Decimal = ZERO
-    """At which it is expected to fill."""
+    """The leg is expected to fill at this price."""
     stop: PriceLevel | None = None
     take_profit: PriceLevel | None = None
     clamps: tuple[Clamp, ...] = ()
-    """How the sizer has arrived at less than a full position."""
-    at_most: Decimal | None = None
-    """An operator's bound on `quantity`."""
+    """These record, for the log, what has made the leg smaller than a full position."""
+    max_quantity: Decimal | None = field(default=None, name="at_most")
+    """An operator may cap the `quantity` of a manual trade with this."""
     has_filled: bool = False
-    waits_for_bar: int = 0
-    """After its order under `execution.style` has ended unfilled: the earliest end of the bar that it awaits, in s."""
+    retry_bar_end_s: int = field(default=0, name="waits_for_bar")
+    """After an unfilled order under `execution.style`, the next try waits for a bar that ends at or after this time."""
     vote_factor: float = 1.0
-    """By how much the vote has scaled this leg's increase."""
+    """The vote has scaled the leg's increase by this factor."""
 
     @property
     def key(self) -> LegKey:
-        """The side, size and prices by which this wanted order is recognized in the strategy's next target."""
+        """The side, size and prices by which this leg is recognized in the strategy's next target."""
         return LegKey(self.side, self.size, self.limit, self.trigger)
 
 
 class Goal(Struct):
-    """The position and orders that the book works towards in one instrument: a strategy's target, converted to
-    quantities.
+    """The position and orders that the book works towards in one instrument: a target, converted to quantities.
 
     A goal stays in place until the next target, even while a halt or a limit keeps the book from reaching it.
     """
 
     target: Target | None = None
     cause: str = ""
-    """Id of the event with that target."""
+    """This is the id of the event that brought the target."""
     unit: Unit = "fraction"
     side: int = 0
     max_quantity: Decimal = ZERO
-    """Largest position to keep on that side. Whatever else is held is closed at the market."""
+    """The book keeps at most this position on the goal's side. It closes anything else at the market."""
     market_leg: SizedLeg | None = None
-    """The least to hold. What is missing of it is entered at the market."""
+    """The book holds at least this leg. It enters what is missing of it at the market."""
     resting_entries: list[SizedLeg] = []
-    """Entries that wait for a price, smallest first. Only stop entries can be on the other side."""
+    """These entries wait for a price, smallest first. Only stop entries can be on the other side."""
     filled_entries: list[SizedLeg] = []
-    """Those that have filled. They wait again if a restriction closes the position."""
+    """These resting entries have filled. They wait again if a restriction closes the position."""
     scale_outs: list[SizedLeg] = []
-    """Exits that wait for a price, largest first."""
+    """These exits wait for a price, largest first."""
     levels: Levels | None = None
-    """The latest that were stated for this side."""
-    new_levels: Levels | None = None
-    """Those that the open position has not been given yet."""
-    timed_side: int = 0
-    """The side that the target's time limit is for; 0 for whichever opens."""
-    sized_at: int = 0
-    """The journal record after which its legs were last sized; 0 if they could not be."""
+    """These are the latest stop and take-profit that any target has named for the goal's side."""
+    pending_levels: Levels | None = field(default=None, name="new_levels")
+    """These levels have yet to be applied to the open position."""
+    time_limit_side: int = field(default=0, name="timed_side")
+    """The target's time limit ends this side. With 0, it ends whichever side has opened."""
+    sized_seq: int = field(default=0, name="sized_at")
+    """The legs were last sized at the prices as of this journal record. With 0, they must be sized again."""
     source: GoalSource = "strategy"
-    lapses_at: int = NEVER
-    """When its entries are dropped, if they have not filled."""
+    entries_expire_at: int = field(default=NEVER, name="lapses_at")
+    """Entries that have not filled by this time are dropped."""
     timing: AuctionTiming | None = None
-    reason: StatedReason = StatedReason()
+    reason: TradeReason = TradeReason()
 
     @property
-    def request(self) -> str:
-        """Id of the operator's request if this is a manual trade, and otherwise empty."""
+    def is_manual(self) -> bool:
+        """Whether an operator has requested this goal."""
+        return self.source == "operator"
+
+    @property
+    def request_id(self) -> str:
+        """The id of the operator's request if this is a manual trade, and otherwise an empty string."""
         return self.cause if self.source == "operator" else ""
 
     @property
     def full_quantity(self) -> Decimal | None:
-        """The quantity that a size of 1 stands for if the target states one, and otherwise None."""
+        """The quantity that a size of 1 stands for if the target names one, and otherwise None."""
         return exact(self.target.full_quantity) if self.target and self.target.full_quantity else None
 
     @property
@@ -205,43 +206,36 @@ EndReason = Literal[
     "take-profit",
     "time limit",
     "limit exit",
-    "exit",
-    "closed",
-    "gone",
-    "passed",
-    "refused",
-    "manual",
+    "exit",  # by a rule in the book's `exits`
+    "closed",  # by a restriction, or from outside
+    "gone",  # the instrument can no longer be held
+    "passed",  # the price was already beyond the entry's stop or take-profit
+    "refused",  # the entry was rejected for good
+    "manual",  # an operator has traded the instrument
     "long only",
 ]
-"""`exit`: by the book's `exits`. `closed`: by a restriction or from outside. `passed`: the price was beyond the entry's
-own stop or take-profit. `manual`: an operator has traded the instrument."""
+"""Why the book has stopped wanting a side that the strategy or the vote still wanted."""
 
 
 class ExitMemory(Struct):
-    """The named values that one exit rule stores about a position.
-
-    Splits and rolls adjust its prices.
-    """
+    """The named values that one exit rule stores about a position. Splits and rolls adjust its prices."""
 
     prices: dict[str, Decimal] = {}
     numbers: dict[str, bool | int | float | Decimal] = {}
 
 
 class ExitState(Struct, kw_only=True):
-    """The facts about a position that the exit rules need.
-
-    Prices are negated for a short, so higher is always better.
-    """
+    """What the exit rules know about a position. Prices are negated for a short, so higher is always better."""
 
     side: int
     opened_at: int
     first_price: Decimal
     atr: Decimal
-    """0 until it is measured. Moves that count in ATRs wait for that."""
+    """This is 0 until it is measured. Moves that count in ATRs wait for that."""
     memories: dict[str, ExitMemory] = {}
-    """By the exit's setting."""
+    """Each exit rule has its memory under the name of its setting."""
     exit_kind: ExitKind | None = None
-    """Set once an exit has closed the position. So is `reason`."""
+    """This and `reason` are set once an exit rule has closed the position."""
     reason: str = ""
 
 
@@ -251,31 +245,33 @@ class Trade(Struct):
     side: int
     opened_at: int
     size: float = 0.0
-    """How much is held, in the unit of the targets. It follows prices only when the strategy asks for another size."""
+    """This is the position in the unit of the targets. It is revalued only when the strategy asks for another size."""
     vote_factor: float = 1.0
-    """By how much votes have scaled its entries, on average."""
-    left_for: StatedReason | None = None
-    """Why the strategy or the vote has last stopped wanting it."""
-    adds: int = 0
-    stated_stop: Decimal | None = None
+    """Votes have scaled the entries by this factor, on average."""
+    exit_reason: TradeReason | None = field(default=None, name="left_for")
+    """This says why the strategy or the vote has last stopped wanting the position."""
+    add_count: int = field(default=0, name="adds")
+    """This counts the entries after the first."""
+    requested_stop: Decimal | None = field(default=None, name="stated_stop")
+    """The targets ask for this stop."""
     widest_stop: Decimal | None = None
-    """The stop that the book's settings or trailing have set. No target can widen it."""
-    widest_kind: ExitKind = "rule_stop"
-    """What has last moved that."""
+    """The book's settings or trailing have set this stop. No target can widen it."""
+    widest_stop_kind: ExitKind = field(default="rule_stop", name="widest_kind")
+    """This says what has last moved `widest_stop`."""
     stop: Decimal | None = None
-    """The stop in force. It is wider than before only if risk has allowed that."""
-    stops: dict[str, Decimal] = {}
-    """By entry, for the adds that came with a nearer stop of their own."""
+    """This stop is in force. It is widened only if risk allows that."""
+    stops_by_entry: dict[str, Decimal] = field(default_factory=dict, name="stops")
+    """An add that came with a tighter stop keeps it here, under its order's id."""
     take_profit: Decimal | None = None
     trail_pct: float = 0.0
     best_price: float | None = None
-    """The best price that its stop has yet to follow, such as a close during an outage."""
+    """A trailing stop has yet to follow this price, such as a close during an outage."""
     ended_by: Literal[EndReason, "target"] | None = None
-    """What has begun to close it for good. No later target keeps it then."""
-    rolled: Rolled | None = None
-    """Set while it is between two futures contracts."""
+    """This says what has begun to close the position for good. No later target keeps it then."""
+    pending_roll: PendingRoll | None = field(default=None, name="rolled")
+    """This is set while the position is between two futures contracts."""
     entry_offset: Decimal = ZERO
-    """What to add to the average price to count the gain in earlier contracts."""
+    """Added to the average entry price, this accounts for the gain in earlier futures contracts."""
     exit_state: ExitState | None = None
 
 

@@ -52,7 +52,7 @@ class NewTrigger(PriceLevel, frozen=True):
 
 
 BUGS = {
-    "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
+    "no stop is placed": Bug("orders.reconciliation.entry_protection", lambda *_: (None, None), "unprotected"),
     "working entries are forgotten": Bug("orders.reconciliation._entry_served_by", serve_nothing, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.restriction_on", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("orders.stage.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
@@ -86,7 +86,10 @@ BUGS = {
     "a stop in percent is too far": Bug("goals.levels.distance_of", lambda price, *_: price / 2, "exits", "exits"),
     "a stop is sent again and again": Bug("orders.protection.PriceLevel", NewTrigger, "exits"),
     "new settings close positions": Bug(
-        "goals.progress.size_again", lambda instrument: setattr(instrument.goal, "max_quantity", 0), "traded", "changes"
+        "goals.progress.reset_entry_sizes",
+        lambda instrument: setattr(instrument.goal, "max_quantity", 0),
+        "traded",
+        "changes",
     ),
     "a timer never ends": Bug("agenda.ring_timers", lambda _: None, "raised"),
 }

@@ -5,7 +5,7 @@ from functools import cached_property
 
 import numpy as np
 
-from quorum.agents.goals.sizer import largest_size
+from quorum.agents.goals.sizer import max_target_size
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints, Published
 from quorum.reports.measures.surprises import of_leverage
 from quorum.research.frames.bars import ImportedBars
@@ -49,7 +49,7 @@ class BarTimes:
         self._ends: Ints = self._closes.max(axis=1)
         self._prices = np.full(self._closes.shape, np.nan)
         self._prices[steps, places] = prices
-        self._largest = largest_size(book.risk)
+        self._largest = max_target_size(book.risk)
         self._placement = Placement(bars, rows[firsts], opened[firsts], self._ends, known_at)
         self._labels = self._placement.labels
         self.caveats = self._placement.caveats

@@ -137,7 +137,7 @@ class GapHost(Backtest):
         closed = self._closed
         self._closed = []
         if self._step is GapStep.REPORTS:
-            self._delays.bars.append((now, self.desk.awaited.bar_seq))
+            self._delays.bars.append((now, self.desk.awaited_answers.bar_seq))
         self.strategy.answer(closed, now, self._send_answer)
         self._due = 0
 

@@ -46,7 +46,7 @@ class SessionStrategy:
             journal(self._fail(error, now))
             return
         self.due = self._host.due
-        if self.due == NEVER and self._desk.awaited.bar_seq > self._saw:
+        if self.due == NEVER and self._desk.awaited_answers.bar_seq > self._saw:
             self._saw = self._desk.seq
             journal(self._event(TargetsStated, now, targets=(), saw=self._saw))
 

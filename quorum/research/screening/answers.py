@@ -7,7 +7,7 @@ from typing import Any, Self
 
 import numpy as np
 
-from quorum.agents.goals.sizer import largest_size
+from quorum.agents.goals.sizer import max_target_size
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.research.screening.targets import first_stated
@@ -33,7 +33,7 @@ class ScreenedAnswers(ABC):
         self._market = market
         self._reenters = reenters
         self._is_shortable = book.instruments[0].shortable
-        self._largest = largest_size(book.risk)
+        self._largest = max_target_size(book.risk)
         self._standing: Want | None = None
         self._last = 0.0
         self._locked = 0

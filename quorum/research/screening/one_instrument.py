@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.goals.adoption import SAME
+from quorum.agents.goals.adoption import SIZE_TOLERANCE
 from quorum.agents.policy.rejections import retry_bars
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE
 from quorum.ledger.money import PRICE_DIGITS
@@ -337,8 +337,8 @@ class OneInstrument(ScreenedAccount):
             raise NeedsEngineError("strategy.rule has resized a position with its own stop or take-profit")
         held = abs(self._held)
         present = held / self._full_lots()
-        self._must_enter = self._size >= present + SAME
-        if self._size <= present - SAME:
+        self._must_enter = self._size >= present + SIZE_TOLERANCE
+        if self._size <= present - SIZE_TOLERANCE:
             least = max(1.0, self._terms.min_notional / (self._terms.units * self._price))
             part = min(round(held * (1.0 - self._size / present)), floor((held - least) * ROUNDING))
             if not self._is_too_small(part):

@@ -349,7 +349,7 @@ class SignalRule(RuleCaller):
 
         With `execution.at: same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
         """
-        ending = self._instrument.ending
+        ending = self._instrument.signal_end
         has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
         self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"
         return super().answer(bar, now)

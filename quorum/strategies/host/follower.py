@@ -223,7 +223,7 @@ class StrategyRunner:
 
         if warning := state.statements.take_missed(record.saw):
             self._owe(desk, StrategyWarned, text=warning[:MAX_NOTE_CHARS])
-        if record.saw == desk.received.saw and (differing := state.statements.confirm(record)):
+        if record.saw == desk.target_watermarks.answered_seq and (differing := state.statements.confirm(record)):
             self._differ(desk, record, differing[0])
         elif record.targets and any(type(each) is TargetsStated for each in state.owed):
             self._owe_answer(desk)  # without the targets that have just arrived

@@ -437,7 +437,7 @@ class StrategyInputs:
             return Position()
         with localcontext(CONTEXT):
             quantity, entry_price = map(
-                float, trade.rolled or (instrument.position_on(trade.side), instrument.entry_price())
+                float, trade.pending_roll or (instrument.position_on(trade.side), instrument.entry_price())
             )
         side = float(trade.side)
         entry_price = entry_price * shares
@@ -460,7 +460,9 @@ class StrategyInputs:
 
         profit_pct = 100.0 * (side * (bar.close - entry_price) / abs(entry_price)) if entry_price else 0.0
         sizes = quantity / shares, trade.size
-        return Position(side, *sizes, entry_price, float(trade.adds), opened, minutes, profit_pct, peak, bars + 1.0)
+        return Position(
+            side, *sizes, entry_price, float(trade.add_count), opened, minutes, profit_pct, peak, bars + 1.0
+        )
 
     # Corporate actions and rolls
 

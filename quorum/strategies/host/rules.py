@@ -13,9 +13,9 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.goals.adoption import SAME, contradiction
-from quorum.agents.goals.auctions import size_of
-from quorum.agents.goals.sizer import largest_size
+from quorum.agents.goals.adoption import SIZE_TOLERANCE, why_legs_invalid
+from quorum.agents.goals.auctions import target_size
+from quorum.agents.goals.sizer import max_target_size
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import NOT_SHORTABLE
 from quorum.agents.state.goals import SignalEnd, Trade
@@ -87,7 +87,7 @@ class RuleCaller:
         self._file = file
         indicators = inputs.indicators
         index = instrument.index
-        self.memory = RuleMemory(instrument.routed_listing.ending, instrument.routed_listing.filled_at)
+        self.memory = RuleMemory(instrument.routed_listing.signal_end, instrument.routed_listing.filled_at)
         self.is_ready = False
         self.began_at = 0
         """When the rule's warm-up ended, in ns; 0 until then."""
@@ -135,7 +135,7 @@ class RuleCaller:
         # The rule's `last` must reflect what has filled, ended or lapsed since its last call.
         memory = self.memory
         instrument = self._instrument
-        if instrument.filled_at != memory.filled_at or instrument.ending != memory.ending:
+        if instrument.filled_at != memory.filled_at or instrument.signal_end != memory.ending:
             self._follow_desk()
         has_lapsed = memory.may_lapse and self._count_bar()
 
@@ -176,11 +176,11 @@ class RuleCaller:
         """Update the rule's memory after a fill, or after the desk has ended its signal, as at a stop."""
         memory = self.memory
         instrument = self._instrument
-        ending = self._instrument.ending
+        ending = self._instrument.signal_end
         if ending != memory.ending:
             # Only the wants on a side that the desk still works on remain.
             sides = {leg.side for leg in instrument.goal.resting_entries} | {instrument.goal.side}
-            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.primary.name, ())}
+            sides |= {sign(target_size(each)) for each in self._desk.auction_targets.get(instrument.primary.name, ())}
             ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
@@ -196,7 +196,7 @@ class RuleCaller:
                 memory.until = 0
 
         # A time limit does not carry over to another side.
-        if instrument.goal.timed_side not in (0, instrument.goal.side):
+        if instrument.goal.time_limit_side not in (0, instrument.goal.side):
             memory.minutes = 0.0
             memory.until = 0
 
@@ -212,7 +212,7 @@ class RuleCaller:
         position.
         """
         memory = self.memory
-        stated = self._instrument.ending.side
+        stated = self._instrument.signal_end.side
         if any(each.want.trigger for each in memory.standing):
             return sign(memory.last) or stated
         return stated if memory.standing or memory.locked or memory.last else 0
@@ -256,7 +256,7 @@ class RuleCaller:
         trade = self._instrument.trade
         if not trade or trade.ended_by:
             return 0.0
-        return trade.side * min(trade.size, float(largest_size(self._desk.limits)))
+        return trade.side * min(trade.size, float(max_target_size(self._desk.limits)))
 
     def _set_last(self) -> None:
         """Work out `last`: the first position that the rule asked for or, once a ladder has opened, what is held."""
@@ -288,7 +288,7 @@ class RuleCaller:
         rests = any(each.want.limit or each.want.trigger for each in (*own.standing, *before.standing))
         if own.turned_at > before.turned_at and own.turned_from == side and not (rests or before.locked):
             own.must_state = True
-            own.ending = self._instrument.ending
+            own.ending = self._instrument.signal_end
             return False
 
         early_s = self._instrument.clock.age(own.turned_at, before.turned_at) // NS_PER_S
@@ -310,10 +310,10 @@ class RuleCaller:
     def follow_lead_in(self, earlier: RuleCaller) -> None:
         """Go on from what the rule wanted at the end of a lead-in. Its first answer states that, or replaces it."""
         instrument = earlier._instrument
-        if instrument.filled_at != earlier.memory.filled_at or instrument.ending != earlier.memory.ending:
+        if instrument.filled_at != earlier.memory.filled_at or instrument.signal_end != earlier.memory.ending:
             earlier._follow_desk()
         memory = replace(earlier.memory, ending=self.memory.ending, filled_at=self.memory.filled_at, must_state=True)
-        if instrument.ending.why not in ENDS_OF_A_TRADE:  # a refusal concerned the other account
+        if instrument.signal_end.why not in ENDS_OF_A_TRADE:  # a refusal concerned the other account
             memory.locked = 0
         self.memory = memory
         self.state = earlier.state
@@ -398,7 +398,7 @@ class RuleCaller:
         wants = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)]
         if len(wants) > MAX_LEGS:
             raise StrategyAnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
-        most = largest_size(self._desk.limits)
+        most = max_target_size(self._desk.limits)
         for want in wants:
             if not abs(want.position) <= most:
                 raise StrategyAnswerError(
@@ -415,7 +415,9 @@ class RuleCaller:
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
         timing = self._instrument.goal.timing
-        return timing is not None and now > timing.at and self._instrument.primary.name not in self._desk.scheduled
+        return (
+            timing is not None and now > timing.at and self._instrument.primary.name not in self._desk.auction_targets
+        )
 
     def _unlocked(self, wants: list[Want]) -> list[Want]:
         """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
@@ -451,7 +453,7 @@ class RuleCaller:
             elif want.limit and not want.trigger:
                 reduces = (
                     not size
-                    or size < side * after_market_order - SAME
+                    or size < side * after_market_order - SIZE_TOLERANCE
                     or (size < largest and side * (want.limit - price) > 0.0)
                 )
             usual = 0 if reduces else ceil(expiry_s / (self._definition.every_s or self._desk.bar_s))
@@ -470,7 +472,7 @@ class RuleCaller:
         shares = self._inputs.shares[self._instrument.index]
         self.memory.must_state = False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
-        if problem := contradiction(legs):
+        if problem := why_legs_invalid(legs):
             raise StrategyAnswerError(f"the rule returned {problem}")
 
         shown = in_words(self._as_quoted())

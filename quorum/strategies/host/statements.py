@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.adoption import with_levels_of
+from quorum.agents.goals.adoption import with_inherited_levels
 from quorum.agents.goals.missed import MISSED, would_open
 from quorum.agents.goals.sources import without_side
 from quorum.ledger.position import sign
@@ -53,7 +53,7 @@ class Statements(Struct):
             elif unsent and _trades_now(unsent):
                 self.ahead[name] = (unsent_seq, unsent)
 
-            merged = with_levels_of(unsent, target) if unsent else target
+            merged = with_inherited_levels(unsent, target) if unsent else target
             self.newest[name] = (stated.saw, merged)
             self.unsent[name] = stated.saw
 
@@ -151,5 +151,5 @@ def _trades_now(target: Target) -> bool:
 
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:
     """Return a target without a side that has ended since `seq`. The desk would take it for a new signal."""
-    ending = desk.instruments[target.instrument].routed_listing.ending
+    ending = desk.instruments[target.instrument].routed_listing.signal_end
     return without_side(target, ending.side) if ending.seq > seq else target

@@ -6,7 +6,7 @@ from functools import cached_property
 from msgspec import Struct
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.conversions import spread_of
+from quorum.agents.goals.conversions import roll_spread
 from quorum.agents.policy.rejections import NOT_CURRENT
 from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER, pack, unpack
@@ -334,7 +334,7 @@ class StrategyHost:
             if NOT_CURRENT not in new.restrictions:
                 old = self._desk.predecessors[new.name]
                 self._note_rolls([*self._rolled_into, new.name])
-                spread = spread_of(old, new)
+                spread = roll_spread(old, new)
                 self.inputs.follow_roll(old.index, new.index, spread)
                 if self.rules[new.index].take_over(self.rules[old.index], spread):
                     self._warnings.append(

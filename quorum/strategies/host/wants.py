@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.goals.adoption import PERCENTS
+from quorum.agents.goals.adoption import LEVEL_PCT_RANGE
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE
 from quorum.series.define import REMOVE, Want
@@ -15,7 +15,7 @@ from quorum.strategies.host.errors import StrategyAnswerError
 MAX_MINUTES = 10_000_000
 MAX_LEGS = 50
 _PRICE = MIN_PRICE, MAX_PRICE, "a price above 0"
-_MIN_PERCENT, _MAX_PERCENT = PERCENTS
+_MIN_PERCENT, _MAX_PERCENT = LEVEL_PCT_RANGE
 _PERCENT = _MIN_PERCENT, _MAX_PERCENT, "above 0 and below 100"
 _BOUNDS = {
     "stop": _PRICE,

@@ -135,7 +135,9 @@ class BookRunner:
     def awaits_strategy(self) -> bool:
         """Whether the desk waits for an answer of the strategy or the risk file."""
         desk = self.running.desk
-        return desk is not None and (desk.awaited.overdue_at != NEVER or desk.risk_state.current_check is not None)
+        return desk is not None and (
+            desk.awaited_answers.overdue_at != NEVER or desk.risk_state.current_check is not None
+        )
 
     def feed(self, records: Sequence[Event]) -> list[Event]:
         """Process records in order, skipping those already processed, and return the resulting events.
@@ -327,7 +329,7 @@ class BookRunner:
             own_executor=bool(desk and desk.has_outside_executor and not desk.book.accounts),
             halts=dict(self._halts) or None,
             unbooked=unbooked or None,
-            manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
+            manual=tuple(each.name for each in listed if each.goal.is_manual)[:MOST_NAMED],
             locked=tuple(islice(locked_symbols(desk), MOST_NAMED)) if desk else (),
             valuation=value_of(desk) if desk else None,
         )

@@ -26,7 +26,7 @@ def test_an_instrument_waits_only_for_the_answer_to_its_own_bar() -> None:
     saw = desk.seq
     send(bar(2, 100.0))
     send(stated(2, saw=saw))
-    assert desk.awaited.overdue_at == at(3), "a strategy that keeps up with each instrument is not silent"
+    assert desk.awaited_answers.overdue_at == at(3), "a strategy that keeps up with each instrument is not silent"
     send(bar(2, 100.0, key=ETH))
     send(stated(2))
     assert {order.key for order in all_of(OrderRequested, send(tick_of(desk)))} == {ETH}

@@ -70,7 +70,7 @@ def test_a_bar_costs_hardly_more_when_many_await_their_answer() -> None:
         for minute in range(2, count + 2):
             late = bar(minute, 100.0, observed_at=at(count + 2))
             profile.runcall(step, desk, journaled(late, desk.book.name, desk.seq + 1))
-        assert len(desk.awaited.unanswered[BTC].bars) == count
+        assert len(desk.awaited_answers.unanswered[BTC].bars) == count
         return python_calls(profile) / count
 
     assert calls_per_bar(800) < 1.5 * calls_per_bar(100)

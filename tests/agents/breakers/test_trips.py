@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum import FLAT, LONG, Want
-from quorum.agents.breakers.windows import SLOTS, highest, remember
-from quorum.agents.state.breakers import Peaks
+from quorum.agents.breakers.windows import SLOTS, add_to_window, window_max
+from quorum.agents.state.breakers import RollingMax
 from quorum.market.frame import QUOTE
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
@@ -38,14 +38,14 @@ def trips(done: Replayed) -> list[tuple[int, str, float]]:
 
 def test_a_window_equals_the_maximum_of_a_plain_list() -> None:
     random = Random(0)
-    peaks = Peaks()
+    peaks = RollingMax()
     seen = []
     slot = 0
     for _ in range(1_000):
         slot += random.choice([0, 0, 1, 9])
         seen.append((slot, random.random()))
-        remember(peaks, *seen[-1])
-        assert highest(peaks, slot) == max(value for when, value in seen if when >= slot - SLOTS)
+        add_to_window(peaks, *seen[-1])
+        assert window_max(peaks, slot) == max(value for when, value in seen if when >= slot - SLOTS)
 
 
 def test_a_fall_trips_only_if_it_lies_within_the_window() -> None:

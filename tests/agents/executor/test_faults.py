@@ -92,7 +92,7 @@ def test_a_stop_entry_and_a_limit_exit_without_an_answer_trade_once(rig: Rig, wo
 def test_a_limit_exit_rests_at_the_venue_if_there_is_no_stop(rig: Rig, world: World) -> None:
     buy(world)
     stop = next(each for each in world.written(OrderRequested) if each.role == "stop")
-    world.desk.instrument_list[0].goal.new_levels = Levels(stop=0.0)
+    world.desk.instrument_list[0].goal.pending_levels = Levels(stop=0.0)
     agenda.mark_all_dirty(world.desk)
     world.journal()
     assert [(each.order, each.reason) for each in world.written(CancelRequested)] == [(stop.id, REMOVED)]

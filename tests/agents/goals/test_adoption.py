@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.goals.adoption import contradiction, with_levels_of
+from quorum.agents.goals.adoption import why_legs_invalid, with_inherited_levels
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import Leg, Target
@@ -42,7 +42,7 @@ both_sides = pytest.mark.parametrize("side", [1, -1])
     ],
 )
 def test_a_contradiction_between_legs_is_named(legs: list[Leg], problem: str) -> None:
-    assert problem in contradiction(tuple(legs))
+    assert problem in why_legs_invalid(tuple(legs))
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_a_contradiction_between_legs_is_named(legs: list[Leg], problem: str) ->
     ],
 )
 def test_legs_that_fit_together_are_valid(legs: list[Leg]) -> None:
-    assert not contradiction(tuple(legs))
+    assert not why_legs_invalid(tuple(legs))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,9 @@ def test_legs_that_fit_together_are_valid(legs: list[Leg]) -> None:
     ],
 )
 def test_omitted_levels_come_from_the_first_entry_on_their_side(earlier: list[Leg], later: Leg, expected: Leg) -> None:
-    completed = with_levels_of(Target(instrument=BTC, legs=tuple(earlier)), Target(instrument=BTC, legs=(later,)))
+    completed = with_inherited_levels(
+        Target(instrument=BTC, legs=tuple(earlier)), Target(instrument=BTC, legs=(later,))
+    )
     assert completed.legs == (expected,)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.goals.votes import vote_on
+from quorum.agents.goals.votes import current_vote
 from quorum.ledger.position import sign
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
@@ -168,7 +168,7 @@ def test_a_vote_that_turns_against_a_working_entry_cancels_it_and_exits(action: 
 
 
 def with_votes(scene: Scene) -> list[str]:
-    return [each.name for each in scene.desk.instrument_list if vote_on(scene.desk, each)]
+    return [each.name for each in scene.desk.instrument_list if current_vote(scene.desk, each)]
 
 
 def test_a_bias_expires_unless_a_vote_renews_it() -> None:

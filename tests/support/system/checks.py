@@ -187,8 +187,8 @@ class BookChecks:
 
     def strategy(self) -> Missing:
         """Check that the strategy has answered the last bar."""
-        if (desk := self._running.desk) and desk.received.saw < desk.awaited.bar_seq:
-            yield "stuck", f"no strategy has answered entry {desk.awaited.bar_seq} of {self.book.name}"
+        if (desk := self._running.desk) and desk.target_watermarks.answered_seq < desk.awaited_answers.bar_seq:
+            yield "stuck", f"no strategy has answered entry {desk.awaited_answers.bar_seq} of {self.book.name}"
 
     def inputs(self) -> Missing:
         """Check that the journal has each input once, unless a wrong clock has made it a dead letter."""

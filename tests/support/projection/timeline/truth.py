@@ -43,7 +43,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     deadlines += [each.deadline_at for each in desk.voting.screen.unanswered.values()]
     assert sorted(each.deadline_at for each in state.questions) == sorted(deadlines)
     if desk.book.breakers.max_drawdown_pct is not None:
-        fall = max(0.0, fall_pct(float(state.equity), breakers.peak))
+        fall = max(0.0, fall_pct(float(state.equity), breakers.peak_equity))
         assert state.drawdown_pct == pytest.approx(fall, abs=1e-6)
 
 
@@ -59,4 +59,4 @@ def daily_profit(desk: Desk) -> float | None:
     """Return today's profit as the daily-loss breaker measures it; None if the book has no such breaker."""
     if desk.book.breakers.max_daily_loss_pct is None:
         return None
-    return float(valuation.equity(desk)) - desk.breakers.day_start
+    return float(valuation.equity(desk)) - desk.breakers.day_start_equity

@@ -1,1 +1,1 @@
-"""Turns market data into last prices and closed bars."""
+"""The ingestion stage: turns market data into prices and bars, and raw texts into vetted news. See `stage.py`."""

@@ -1,5 +1,7 @@
 """Builds a book's bars as tables, for the tools that read market data without trading on it."""
 
+from collections.abc import Iterator
+
 import numpy as np
 
 from quorum.agents.desk import Desk
@@ -14,7 +16,7 @@ class BarTable:
 
     def __init__(self, book: Book) -> None:
         self.desk = Desk(book)
-        """Its markets have the bars that are still forming."""
+        """Only its instruments' market state is used. That keeps the bars that are still forming between batches."""
         self.desk.measures_bars = False
 
     def add(self, frame: Frame) -> Floats:
@@ -23,10 +25,12 @@ class BarTable:
         The columns are open, high, low, close, volume, opening time in seconds, the instrument's index, and the row of
         `frame` that completed the bar.
         """
+        return np.fromiter(self._completed_bars(frame), np.dtype((np.float64, ROW + 1)))
+
+    def _completed_bars(self, frame: Frame) -> Iterator[tuple[float, ...]]:
+        """Apply a batch of market events, and yield a row of the table for every bar that one of them completes."""
         desk = self.desk
-        bars = (
-            (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start, row[1], i)
-            for i, row in enumerate(frame.rows())
-            for bar in on_market_data(desk, desk.instrument_list[row[1]], row)
-        )
-        return np.fromiter(bars, np.dtype((np.float64, ROW + 1)))
+        for row_index, row in enumerate(frame.rows()):
+            _, instrument_index, _, _, _, _, _ = row
+            for bar in on_market_data(desk, desk.instrument_list[instrument_index], row):
+                yield bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start, instrument_index, row_index

@@ -14,43 +14,52 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.zones import DAY_S
 
+NO_SOURCE = 0
 FROM_SHORTER_BARS = 1
 FROM_QUOTES = 2
 FROM_TRADES = 3
 FROM_BARS = 4
-"""What an instrument's bars can be built from, worst first. The best source counts until it falls silent."""
+"""The kinds of market data that an instrument's bars can be built from, worst first. The best that arrives is used."""
 
 
 @lru_cache(256)
-def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) -> tuple[int, int]:
-    """Return the start and end of the bar that a tick or a shorter bar belongs to, or zeros if it belongs to none.
+def period_of(calendar: Calendar | None, input_start_s: int, input_length_s: int, bar_s: int) -> tuple[int, int]:
+    """Return the start and end, in s, of the bar of `bar_s` seconds that an input, a tick or a shorter bar, belongs to.
 
-    The input begins at `at` and lasts `part_s` seconds. A daily or longer bar starts at its first date, and includes
-    only trading sessions. Intraday bars outside the sessions are aligned to the clock.
+    A daily or longer bar starts at its first date, and includes only trading sessions. Both times are 0 for an input
+    that belongs to no such bar.
     """
-    if calendar is None or length_s >= DAY_S:
-        start, end = periods.period_of(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
+    if calendar is None or bar_s >= DAY_S:
+        sessions = periods.periods_of((calendar,), bar_s).sessions
+        start, end = periods.period_of(sessions, input_start_s, input_length_s, bar_s)
         return int(start), int(end)
 
     # This is the session that is under way, or else the next one.
-    session = int(calendar.closes.searchsorted(at * NS_PER_S, "right"))
-    opens = calendar.opens.item(session) // NS_PER_S
-    closes = calendar.closes.item(session) // NS_PER_S
-    if at + part_s <= opens:  # between two sessions
-        start = at - at % length_s
-        return max(start, calendar.closes.item(session - 1) // NS_PER_S), min(start + length_s, opens)
+    session = int(calendar.closes.searchsorted(input_start_s * NS_PER_S, "right"))
+    session_open_s = calendar.opens.item(session) // NS_PER_S
+    session_close_s = calendar.closes.item(session) // NS_PER_S
 
-    opens -= (opens - at) % part_s  # parts that straddle the open cannot be divided
-    start = at - (at - opens) % length_s
-    return start, min(start + length_s, closes)
+    # Between two sessions, bars are aligned to the clock, and cut off where they would overlap a session.
+    if input_start_s + input_length_s <= session_open_s:
+        previous_close_s = calendar.closes.item(session - 1) // NS_PER_S
+        start = input_start_s - input_start_s % bar_s
+        return max(start, previous_close_s), min(start + bar_s, session_open_s)
+
+    # Within a session, bars count from the open, as on the market's own charts. A shorter bar that straddles the open,
+    # such as 9:00 to 10:00 for an open at 9:30, cannot be divided, so they then count from its start.
+    first_bar_start_s = session_open_s - (session_open_s - input_start_s) % input_length_s
+    start = input_start_s - (input_start_s - first_bar_start_s) % bar_s
+    return start, min(start + bar_s, session_close_s)
 
 
 @lru_cache(256)
-def trading_date_of(calendar: Calendar, at: int, length_s: int) -> int:
-    """Return the trading date of a daily or longer bar, whether its feed stamped it with local midnight or with the
-    close.
+def trading_date_of(calendar: Calendar, timestamp_s: int, bar_s: int) -> int:
+    """Return the trading date of a daily or longer bar, as midnight in UTC, in s.
+
+    Some feeds stamp such a bar with local midnight, and others with the close. Both give the same date.
     """
-    return int(periods.date_of(periods.periods_of((calendar,), length_s).sessions, at, length_s))
+    sessions = periods.periods_of((calendar,), bar_s).sessions
+    return int(periods.date_of(sessions, timestamp_s, bar_s))
 
 
 def extend(
@@ -83,46 +92,58 @@ def extend(
     return None
 
 
-def add_part(market: MarketState, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
-    """Aggregate a tick or a shorter bar (`part`) into bars of `bar_s` seconds, and return those that it completes.
+def build_bars(
+    market: MarketState, tick_or_bar: Candle, source: int, calendar: Calendar | None, bar_s: int
+) -> list[Candle]:
+    """Add a tick or a shorter bar to an instrument's forming bar of `bar_s` seconds. Return the bars that it completes.
 
-    `source` says whether it is a shorter bar, a quote or a trade. Only the best source that is delivering data is used.
+    `source` ranks the input: `FROM_SHORTER_BARS` < `FROM_QUOTES` < `FROM_TRADES`. A feed may deliver several kinds for
+    the same period. Only the best is used, so that a bar neither mixes them nor counts volume twice.
     """
-    # A shorter bar must divide the book's bars evenly, and must not overlap one that was counted.
     if source == FROM_SHORTER_BARS:
-        if bar_s % (part.end - part.start) or part.start < market.parts_until:
+        # A shorter bar must divide the book's bars evenly, and must not overlap the last one that was counted.
+        divides_evenly = bar_s % (tick_or_bar.end - tick_or_bar.start) == 0
+        if not divides_evenly or tick_or_bar.start < market.parts_until:
             return []
-        market.parts_until = part.end
+        market.parts_until = tick_or_bar.end
 
     # A worse source takes over only once the better one has been silent for two bars. Quotes never do.
     if source < market.source:
-        heard_at = market.forming.end if market.forming else market.closed_until
-        if source == FROM_QUOTES or part.start < heard_at + 2 * bar_s + LATE_BAR_S:
+        covered_until_s = market.forming.end if market.forming else market.closed_until
+        is_better_source_silent = tick_or_bar.start >= covered_until_s + 2 * bar_s + LATE_BAR_S
+        if source == FROM_QUOTES or not is_better_source_silent:
             return []
+
+    # A new source starts a new bar.
     if source != market.source:
         market.source = source
         market.forming = None
 
-    closed: list[Candle] = []
-    market.forming = extend(market.forming, part, calendar, bar_s, closed)
-    return [bar for bar in closed if bar.end > market.closed_until]
+    completed: list[Candle] = []
+    market.forming = extend(market.forming, tick_or_bar, calendar, bar_s, completed)
+    # The previous source may have closed the same period already.
+    return [bar for bar in completed if bar.end > market.closed_until]
 
 
 def candles_in(history: HistoryGiven) -> list[Candle]:
-    """Return the bars of a warm-up history as candles. An open or a volume that it lacks is 0."""
-    length_s = history.interval_ns // NS_PER_S
+    """Return the bars of a warm-up history as candles, with times in s. A missing open or volume becomes 0."""
+    bar_s = history.interval_ns // NS_PER_S
     candles = []
     for bar in history.bars:
-        start = bar.opened_at // NS_PER_S
-        candles.append(
-            Candle(start, start + length_s, bar.open or 0.0, bar.high, bar.low, bar.close, bar.volume or 0.0)
-        )
+        start_s = bar.opened_at // NS_PER_S
+        open_price = bar.open or 0.0
+        volume = bar.volume or 0.0
+        candles.append(Candle(start_s, start_s + bar_s, open_price, bar.high, bar.low, bar.close, volume))
     return candles
 
 
 def is_valid_revision(market: MarketState, history: HistoryGiven) -> bool:
-    """Return whether a history can take the place of the bars that a book has seen."""
-    if not (history.revises and history.bars and history.interval_ns >= DAY_S * NS_PER_S):
+    """Return whether a history of corrected bars may replace the bars that the book has received for an instrument.
+
+    Its bars must be daily or longer, all have an open, and end where the book's last closed bar ends.
+    """
+    is_daily_or_longer = history.interval_ns >= DAY_S * NS_PER_S
+    if not (history.revises and history.bars and is_daily_or_longer):
         return False
     ends_at = history.bars[-1].opened_at + history.interval_ns
     return ends_at == market.closed_until * NS_PER_S and all(bar.open for bar in history.bars)

@@ -19,18 +19,20 @@ def is_delisted(instrument: InstrumentState) -> bool:
 def on_corporate_action(
     desk: Desk, instrument: InstrumentState, event: CorporateActionTaken
 ) -> CorporateActionApplied | None:
-    """Adjust an instrument's price and indicators for a corporate action, and return the `CorporateActionApplied` to
-    book.
+    """Adjust an instrument's prices for a corporate action, and return the event that books its effect on the position.
 
     Return None if the action is a duplicate, predates the book's data, or concerns a derivative or a delisted
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
     """
     market = instrument.market
-    # An action is new only on a later day than the last of its kind. It is history if the warm-up bars include it,
-    # or, without those, if it is from before a live book began.
-    is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
-    is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
-    if not is_new or is_history or instrument.spec.kind != "spot" or is_delisted(instrument):
+
+    # An action is a duplicate unless it falls on a later day than the last one of its kind.
+    previous_action_at = market.actions.get(event.action, 0)
+    is_duplicate = event.occurred_at // NS_PER_DAY <= previous_action_at // NS_PER_DAY
+    # The warm-up bars are already adjusted up to `adjusted_until`. Without them, a live book's data begins with it.
+    data_adjusted_until = market.adjusted_until or desk.began_at - 1
+    predates_data = event.occurred_at <= data_adjusted_until
+    if is_duplicate or predates_data or instrument.spec.kind != "spot" or is_delisted(instrument):
         return None
     market.actions[event.action] = event.occurred_at
 
@@ -38,87 +40,97 @@ def on_corporate_action(
     if event.action == "rename":
         desk.alert("warning", f"{name} now trades as {event.symbol}; a live book needs the new id in its file", name)
         return None
-    if problem := _problem(instrument, event):
-        text = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
-        desk.alert("critical", text, name)
+
+    obstacle = _why_not_applicable(instrument, event)
+    if obstacle:
+        message = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {obstacle}"
+        desk.alert("critical", message, name)
         return None
 
-    # A real broker pays for the shares that were held when the dividend took effect.
-    is_at_broker = desk.began_at and desk.book.accounts
-    if event.action == "dividend" and is_at_broker and instrument.filled_at > event.occurred_at:
-        text = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
-        desk.alert("warning", f"{text}; if the broker pays another amount, correct the book's `cash`", name)
+    # A real broker pays for the shares owned when the dividend took effect, but the book credits its present position.
+    has_real_broker = desk.is_live and bool(desk.book.accounts)
+    has_traded_since = instrument.filled_at > event.occurred_at
+    if event.action == "dividend" and has_real_broker and has_traded_since:
+        message = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
+        desk.alert("warning", f"{message}; if the broker pays another amount, correct the book's `cash`", name)
 
-    action = _emit_effects(desk, instrument, event)
-    if action.action != "delisting":
-        _adjust_prices(market, action)
-    return action
-
-
-def _adjust_prices(market: MarketState, action: CorporateActionApplied) -> None:
-    """Adjust the last price and the indicators for a split or a dividend, and the unfinished bar for a split."""
-    market.price = float(action.price)
-    market.quote = None
-    scale_indicators(market, action.factor)
-
-    bar = market.forming
-    if bar and action.action == "split":
-        bar.open *= action.factor
-        bar.high *= action.factor
-        bar.low *= action.factor
-        bar.close *= action.factor
-        bar.volume /= action.factor
+    applied = _emit_effects(desk, instrument, event)
+    if applied.action != "delisting":
+        _adjust_prices(market, applied)
+    return applied
 
 
-def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
+def _adjust_prices(market: MarketState, applied: CorporateActionApplied) -> None:
+    """Adjust the last price and the indicators for a split or a dividend, so that the gap does not look like a move."""
+    market.price = float(applied.price)
+    market.quote = None  # its bid and ask are from before the action
+    scale_indicators(market, applied.factor)
+
+    # A split changes the unit, so the unfinished bar must continue in new shares.
+    forming_bar = market.forming
+    if forming_bar and applied.action == "split":
+        forming_bar.open *= applied.factor
+        forming_bar.high *= applied.factor
+        forming_bar.low *= applied.factor
+        forming_bar.close *= applied.factor
+        forming_bar.volume /= applied.factor
+
+
+def _why_not_applicable(instrument: InstrumentState, event: CorporateActionTaken) -> str:
     """Return why a corporate action cannot be applied, or an empty string if it can."""
-    # An action is late if a price from after it has already arrived.
-    is_late = instrument.market.priced_at > event.occurred_at
-    if event.action in ("split", "dividend") and is_late and instrument.filled_at > event.occurred_at:
+    # After a fill at an adjusted price, the position mixes shares from before and after the action.
+    is_price_adjusted = instrument.market.priced_at > event.occurred_at
+    has_traded_since = instrument.filled_at > event.occurred_at
+    if event.action in ("split", "dividend") and is_price_adjusted and has_traded_since:
         return "the book has traded since it took effect"
 
+    # A dividend is subtracted from the price, which must stay positive. A price of 0 means that none has arrived yet.
     price = instrument.market.price
-    takes_whole_price = event.action == "dividend" and not is_late and 0.0 < price <= event.per_share
-    if price < 0.0 or takes_whole_price:
+    would_erase_price = event.action == "dividend" and not is_price_adjusted and 0.0 < price <= event.per_share
+    if price < 0.0 or would_erase_price:
         return f"the last price is only {price:g}"
     return ""
 
 
 def _emit_effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
-    """Emit the price, the quantity and the cash that the book has after a split, a dividend or a delisting."""
+    """Emit the new price, the new position and the cash payment that follow from a split, a dividend or a delisting."""
     spec = instrument.spec.at(desk.now)
-    held = instrument.position.quantity
-    last = exact(instrument.market.price)
-    per_share = exact(event.per_share)
+    old_position = instrument.position.quantity
+    old_price = exact(instrument.market.price)  # 0 if no price has arrived yet
+    payout_per_share = exact(event.per_share)
     new_shares, old_shares = event.ratio.as_integer_ratio()
 
     # A price from after the action already reflects it.
-    is_in_price = instrument.market.priced_at > event.occurred_at
-    if event.action == "dividend":
-        price = last if is_in_price or not last else last - per_share
-        quantity = held
-        cash = held * per_share
-    elif event.action == "split":
-        price = last if is_in_price else last * old_shares / new_shares
-        shares = held * new_shares / old_shares
-        quantity = floor_to_step(shares, spec.lot_size)
-        cash = (shares - quantity) * price  # a fraction of a lot is paid out
-    else:  # a delisting pays the stated amount, or else the last price
-        price = ZERO if event.action == "bankruptcy" else per_share or last
-        quantity = ZERO
-        cash = held * price
+    is_price_adjusted = instrument.market.priced_at > event.occurred_at
 
+    if event.action == "dividend":
+        new_price = old_price if is_price_adjusted or old_price == 0 else old_price - payout_per_share
+        new_position = old_position
+        cash = old_position * payout_per_share
+    elif event.action == "split":
+        new_price = old_price if is_price_adjusted else old_price * old_shares / new_shares
+        # A remainder below the lot size cannot be traded, and is paid out as cash in lieu.
+        unrounded_position = old_position * new_shares / old_shares
+        new_position = floor_to_step(unrounded_position, spec.lot_size)
+        cash = (unrounded_position - new_position) * new_price
+    else:
+        # A delisting closes the position at the announced payout, or else at the last price. A bankruptcy pays nothing.
+        new_price = ZERO if event.action == "bankruptcy" else (payout_per_share or old_price)
+        new_position = ZERO
+        cash = old_position * new_price
+
+    price_factor = float(new_price / old_price) if old_price else _price_factor_before_first_price(instrument, event)
     return desk.emit(
         CorporateActionApplied,
         instrument.name,
         event.id,
         instrument=instrument.name,
         action="delisting" if event.action == "bankruptcy" else event.action,
-        held=plain(held),
-        quantity=plain(quantity),
+        held=plain(old_position),
+        quantity=plain(new_position),
         cash=plain((cash * spec.multiplier).quantize(COST_STEP)),
-        price=plain(exact(float(price))),
-        factor=float(price / last) if last else _factor_of_history(instrument, event),
+        price=plain(exact(float(new_price))),  # the market state will store it as a float
+        factor=price_factor,
         lot_size=plain(spec.lot_size),
         tick_size=spec.tick_size and plain(spec.tick_size),
         new_shares=new_shares,
@@ -126,8 +138,8 @@ def _emit_effects(desk: Desk, instrument: InstrumentState, event: CorporateActio
     )
 
 
-def _factor_of_history(instrument: InstrumentState, event: CorporateActionTaken) -> float:
-    """Return by what an action scales the indicators of a book that has warmed up, but has not yet seen a price."""
+def _price_factor_before_first_price(instrument: InstrumentState, event: CorporateActionTaken) -> float:
+    """Return the factor by which a corporate action scales past prices, for a book that has only its warm-up bars."""
     if event.action == "dividend" and event.per_share < instrument.market.close:
         return 1 - event.per_share / instrument.market.close
     return float(1 / event.ratio)

@@ -1,7 +1,9 @@
-"""The book's own indicators, for its stops, sizes and questions. A rule's `ema`, `rsi` and `atr` have the same values.
+"""Keeps the built-in indicators for stops, sizes and questions. A rule's `ema`, `rsi` and `atr` have the same values.
 
 EMA, RSI and ATR have TA-Lib's values, and are plain means until their period is full (Wilder 1978, New Concepts in
 Technical Trading Systems). The variance of returns has exponential weights (RiskMetrics 1996, section 5.2).
+
+A *swing* is the price range of one day's number of bars. News of a crash or a surge is checked against the last two.
 """
 
 from collections.abc import Iterable
@@ -19,135 +21,151 @@ from quorum.schemas.fields import Regime
 from quorum.series.define import Bar
 
 ANCHOR_BARS = 30
-"""Window, in bars, of the price move that tells a trend."""
+"""Minimum number of bars over which a trend is measured."""
 REGIME_BARS = 1000
 """Number of bars over which the usual variance is averaged."""
 TURBULENT_RATIO = 1.5
 """Volatility, as a multiple of the usual one, above which a market is turbulent."""
-_IN_MONEY = (
+_FIELDS_IN_PRICE_UNITS = (
     *("close", "close_before", "anchor", "anchor_before", "swing_from", "swing_high", "swing_low"),
     *("atr", "ema_fast", "ema_slow", "gain", "loss", "peak"),
 )
 
 
 def update_indicators(desk: Desk, market: MarketState, bar: Candle | Bar) -> None:
-    """Update the indicators with a bar that has closed."""
-    count = market.bars
-    market.bars = count + 1
-    close_before = market.close
-    market.close_before = close_before
+    """Count a bar that has closed, and update the instrument's last close, daily range and built-in indicators."""
+    earlier_bars = market.bars
+    previous_close = market.close
+    market.bars = earlier_bars + 1
+    market.close_before = previous_close
     market.close = bar.close
 
-    # A swing is the range of one day's number of bars. The one before it is kept too.
-    if not count % desk.bars_per_day:
-        market.swing_before = market.swing_from, market.swing_high, market.swing_low, close_before
-        start = close_before or bar.close
-        market.swing_from = start
-        market.swing_high = start
-        market.swing_low = start
+    # A swing is the price range of one day's number of bars. News of a crash is checked against the last two swings.
+    if earlier_bars % desk.bars_per_day == 0:
+        market.swing_before = market.swing_from, market.swing_high, market.swing_low, previous_close
+        start_price = previous_close or bar.close  # the very first bar has no previous close
+        market.swing_from = start_price
+        market.swing_high = start_price
+        market.swing_low = start_price
     if bar.high > market.swing_high:  # noqa: PLR1730 - calling `max` takes several times as long, on every bar
         market.swing_high = bar.high
     if bar.low < market.swing_low:  # noqa: PLR1730
         market.swing_low = bar.low
 
+    # Most backtests read no built-in indicator, and save the time.
     if desk.measures_bars:
-        _measure(market, bar, count, desk.book.features)
+        _update_averages(market, bar, earlier_bars, desk.book.features)
 
 
-def swings(start: float, high: float, low: float, price: float) -> tuple[float, float]:
-    """Return the largest rise and fall in a run of bars, as fractions.
-
-    Each is measured from the run's first price to its high or low, or from that extreme to its last `price`.
-    """
-    if low <= 0.0:
+def largest_rise_and_fall(first_price: float, high: float, low: float, last_price: float) -> tuple[float, float]:
+    """Return the largest rise and the largest fall within a period's prices, both as positive fractions."""
+    if low <= 0.0:  # there are no prices yet, or a return has no meaning
         return 0.0, 0.0
-    return max(high / start, price / low) - 1.0, 1.0 - min(low / start, price / high)
+
+    # Whether the high or the low came first is unknown, so a move counts only from the start or up to the end.
+    rise = max(high / first_price, last_price / low) - 1.0
+    fall = 1.0 - min(low / first_price, last_price / high)
+    return rise, fall
 
 
-def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
-    """Update the EMAs, RSI, ATR and variance with the bar after `count` others. The first bar's range is its ATR."""
+def _update_averages(market: MarketState, bar: Candle | Bar, earlier_bars: int, periods: FeatureSettings) -> None:
+    """Update the EMAs, RSI, ATR, variance and highest close with a closed bar that follows `earlier_bars` others.
+
+    As in TA-Lib, an average is a plain mean until its period is full, and has exponential weights from then on.
+    """
     close = bar.close
-    # The anchors are the earlier closes from which `regime_of` measures a trend.
-    if not count % ANCHOR_BARS:
-        market.anchor_before = market.anchor if count else close
+    is_first_bar = earlier_bars == 0
+
+    # The anchors are the last two of every thirtieth close. `regime_of` measures a trend from the older one.
+    if earlier_bars % ANCHOR_BARS == 0:
+        market.anchor_before = close if is_first_bar else market.anchor
         market.anchor = close
-    if not count:
+
+    if is_first_bar:
         market.ema_fast = close
         market.ema_slow = close
         market.peak = close
         market.atr = bar.high - bar.low
         return
 
-    # Each average is a plain mean until its period is full, and has exponential weights from then on.
-    fast = periods.ema_fast
-    slow = periods.ema_slow
-    market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
-    market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
+    fast_weight = 1.0 / (earlier_bars + 1) if earlier_bars < periods.ema_fast else 2.0 / (periods.ema_fast + 1.0)
+    slow_weight = 1.0 / (earlier_bars + 1) if earlier_bars < periods.ema_slow else 2.0 / (periods.ema_slow + 1.0)
+    market.ema_fast += (close - market.ema_fast) * fast_weight
+    market.ema_slow += (close - market.ema_slow) * slow_weight
 
     # The RSI compares the average gain with the average loss.
-    before = market.close_before
-    change = close - before
+    previous_close = market.close_before
+    change = close - previous_close
     gain = change if change > 0.0 else 0.0  # noqa: FURB136 - `max` is slower
     loss = 0.0 if change > 0.0 else -change
-    weight = 1.0 / count if count < periods.rsi else 1.0 / periods.rsi
-    market.gain += (gain - market.gain) * weight
-    market.loss += (loss - market.loss) * weight
+    rsi_weight = 1.0 / earlier_bars if earlier_bars < periods.rsi else 1.0 / periods.rsi
+    market.gain += (gain - market.gain) * rsi_weight
+    market.loss += (loss - market.loss) * rsi_weight
 
-    # The ATR and the variance start with the second bar, which is the first to have a close before it.
-    atr = market.atr if count > 1 else 0.0
-    true_range = max(bar.high, before) - min(bar.low, before)
-    market.atr = atr + (true_range - atr) * (1.0 / count if count < periods.atr else 1.0 / periods.atr)
+    # The ATR and the variance start afresh with the second bar, which is the first to have a previous close.
+    is_second_bar = earlier_bars == 1
+    previous_atr = 0.0 if is_second_bar else market.atr
+    true_range = max(bar.high, previous_close) - min(bar.low, previous_close)
+    atr_weight = 1.0 / earlier_bars if earlier_bars < periods.atr else 1.0 / periods.atr
+    market.atr = previous_atr + (true_range - previous_atr) * atr_weight
 
-    move = market.move
-    decay = periods.volatility_decay if count > 1 else 0.0
-    market.variance = decay * market.variance + (1.0 - decay) * move * move
-    market.usual_variance += (move * move - market.usual_variance) / min(REGIME_BARS, count)
+    bar_return = market.move
+    decay = 0.0 if is_second_bar else periods.volatility_decay
+    market.variance = decay * market.variance + (1.0 - decay) * bar_return * bar_return
+    market.usual_variance += (bar_return * bar_return - market.usual_variance) / min(REGIME_BARS, earlier_bars)
+
     market.peak = max(market.peak, close)
 
 
 def recompute_indicators(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
-    """Recompute the built-in indicators from warm-up bars.
+    """Reset an instrument's built-in indicators, and compute them again from past bars, oldest first.
 
-    The last price is left alone, so no order uses an old price.
+    The last price is left alone, so that no order is priced from history.
     """
     scale_indicators(market, 0.0)  # resets all that are in price units
     market.bars = 0
     market.closed_at = 0
     market.variance = 0.0
     market.usual_variance = 0.0
+
     for bar in bars:
         update_indicators(desk, market, bar)
 
 
 def scale_indicators(market: MarketState, factor: float) -> None:
     """Multiply the built-in indicators that are in price units, such as the ATR, by `factor`, as after a split."""
-    for name in _IN_MONEY:
+    for name in _FIELDS_IN_PRICE_UNITS:
         setattr(market, name, getattr(market, name) * factor)
 
 
 def bars_needed(book: Book) -> int:
     """Return how many bars must close until the indicators that a book relies on have their full periods."""
-    return max(book.features.atr, book.features.ema_slow if book.strategy.rule == "ema_cross" else 0)
+    if book.strategy.rule == "ema_cross":
+        return max(book.features.atr, book.features.ema_slow)
+    return book.features.atr
 
 
 def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
     market = instrument.primary.market
-    tick = float(instrument.spec.tick_size or 0)
-    is_measured = market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick
-    return exact(market.atr) if is_measured else ZERO
+    tick_size = float(instrument.spec.tick_size or 0)
+    is_reliable = market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick_size
+    return exact(market.atr) if is_reliable else ZERO
 
 
 def regime_of(market: MarketState) -> Regime:
-    """Return whether a market is calm, trending or turbulent, compared with itself. The first 30 bars are calm.
-
-    A market that is not turbulent is trending if it has moved further in the last 30 to 59 bars than one standard
-    deviation of a random walk with its volatility. That describes the past, and is no forecast.
-    """
-    if market.bars <= ANCHOR_BARS or not market.anchor_before:
+    """Return whether a market is calm, trending or turbulent, compared with its own past. This is no forecast."""
+    # `anchor_before` is a close from 30 to 59 bars ago. Without one, there is too little history to tell.
+    if market.bars <= ANCHOR_BARS or market.anchor_before == 0:
         return "calm"
-    if market.variance > TURBULENT_RATIO * TURBULENT_RATIO * market.usual_variance > 0.0:
+
+    # The ratio is one of volatilities, so it is squared for variances.
+    turbulent_variance = TURBULENT_RATIO * TURBULENT_RATIO * market.usual_variance
+    if market.variance > turbulent_variance > 0.0:
         return "turbulent"
-    move = market.close / market.anchor_before - 1.0
-    bars = ANCHOR_BARS + (market.bars - 1) % ANCHOR_BARS
-    return "trending" if move * move > bars * market.variance else "calm"
+
+    # A trend is a move of more than one standard deviation of a random walk, whose variance grows with every bar.
+    return_since_anchor = market.close / market.anchor_before - 1.0
+    bars_since_anchor = ANCHOR_BARS + (market.bars - 1) % ANCHOR_BARS
+    random_walk_variance = bars_since_anchor * market.variance
+    return "trending" if return_since_anchor * return_since_anchor > random_walk_variance else "calm"

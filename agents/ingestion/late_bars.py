@@ -14,99 +14,113 @@ from quorum.schemas.base import NS_PER_S
 
 
 def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether an instrument's bar has just ended but not yet arrived.
+    """Return whether an instrument's bar has just ended but not yet arrived, so that a decision should wait for it.
 
-    A bar built from ticks needs one more tick.
+    A bar that is built from ticks arrives with the first tick after its end.
     """
     market = instrument.market
-    if not market.row:
-        return False
-    is_punctual = market.row[0] == BAR and not market.bar_delay  # as in a backtest
-    if is_punctual:
+    if not market.row:  # no market data has arrived yet
         return False
 
-    # Find the latest end of a bar. That bar is due if it is still missing, and the market was open during it.
+    # In a backtest, a bar arrives exactly at its end, so there is nothing to wait for.
+    last_kind, _, _, _, _, _, _ = market.row
+    if last_kind == BAR and market.bar_delay == 0:
+        return False
+
     now = desk.now
     bar_ns = desk.bar_s * NS_PER_S
-    grace = grace_ns(desk.bar_s)
-    missing_from = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
-    end = now - (now - missing_from) % bar_ns
-    has_just_ended = missing_from < end and now - end < grace
-    if has_just_ended and instrument.clock.age(end - bar_ns, end) > 0:
+    max_wait_ns = grace_ns(desk.bar_s)
+
+    # The bar that ended last is due if it is still missing, and the market was open during it.
+    missing_since = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
+    last_bar_end = now - (now - missing_since) % bar_ns
+    has_just_ended = missing_since < last_bar_end and now - last_bar_end < max_wait_ns
+    if has_just_ended and instrument.clock.age(last_bar_end - bar_ns, last_bar_end) > 0:  # this age is in trading time
         return True
 
-    # The close of a trading day ends a bar too, even before its full length.
+    # The close of a trading day ends a live feed's bar too, even before its full length.
     calendar = instrument.calendar
-    return bool(market.bar_delay and calendar and market.priced_at < calendar.next_close(now - grace) <= now)
+    if market.bar_delay == 0 or not calendar:
+        return False
+    session_close = calendar.next_close(now - max_wait_ns)
+    return bool(market.priced_at < session_close <= now)
 
 
-def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
-    """Return whether to wait for a live bar of any of these instruments, because it has ended or its peers have
-    arrived.
+def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
+    """Return whether a decision should wait for a live bar of any of these instruments.
 
-    There is no wait for a feed that also missed the previous bar, or whose last bar has only just ended. Right after a
-    downtime, though, every feed gets time to catch up.
+    In a backtest, all bars that end together arrive together. Live bars come one by one, a little after their end. The
+    book waits for them briefly, so that it decides on the same data as its backtest.
     """
     # This is the newest live bar of any instrument. A book that has had none never waits.
-    ended_at, observed_at = desk.live_bar
-    if not ended_at:
+    newest_bar_end, newest_bar_arrival = desk.live_bar
+    if newest_bar_end == 0:
         return False
 
     bar_ns = desk.bar_s * NS_PER_S
-    has_peer_just_come = desk.now - observed_at < grace_ns(desk.bar_s)
+    max_wait_ns = grace_ns(desk.bar_s)
+    has_other_bar_just_arrived = desk.now - newest_bar_arrival < max_wait_ns
     caught_up_at = desk.breakers.catching_up_until
-    is_just_back = 0 <= desk.now - caught_up_at < grace_ns(desk.bar_s)
+    is_just_after_downtime = 0 <= desk.now - caught_up_at < max_wait_ns
 
-    for name in instruments:
+    for name in instrument_names:
         instrument = desk.instruments[name]
         market = instrument.market
-        age = instrument.clock.age
+        trading_ns_between = instrument.clock.age
 
-        # The feed has yet to deliver a bar that ended during the downtime.
-        if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, caught_up_at) >= bar_ns:
+        # Every feed gets time to deliver the bars that ended during a downtime.
+        may_be_catching_up = is_just_after_downtime and market.closed_until != 0
+        if may_be_catching_up and trading_ns_between(market.closed_until * NS_PER_S, caught_up_at) >= bar_ns:
             return True
 
-        # A feed is alive if its last price came with a live bar, less than two bars of trading time ago.
-        is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
-        if not is_alive:
-            continue
-        has_delivered = desk.now - market.priced_at < grace_ns(_length_ns(instrument) // NS_PER_S)
-        if has_delivered:
+        # A feed that also missed the previous bar must not delay every decision.
+        sends_live_bars = market.bar_delay != 0
+        if not sends_live_bars or trading_ns_between(market.priced_at, desk.now) >= 2 * bar_ns:
             continue
 
-        # Its own bar has just ended, or it lags behind a bar that has just come for another instrument.
-        if is_bar_due(desk, instrument) or (has_peer_just_come and age(market.priced_at, ended_at) > 0):
+        has_just_delivered = desk.now - market.priced_at < grace_ns(_last_bar_length_ns(instrument) // NS_PER_S)
+        if has_just_delivered:
+            continue
+
+        # Its bar has just ended, or another instrument's bar has just arrived and is newer than its last price.
+        if is_bar_due(desk, instrument):
+            return True
+        if has_other_bar_just_arrived and trading_ns_between(market.priced_at, newest_bar_end) > 0:
             return True
     return False
 
 
 def are_fills_due(desk: Desk) -> bool:
-    """Return whether a paper fill is about to follow the latest live bar, in a book with several positions.
+    """Return whether a paper fill is about to follow the newest live bar, in a book with several positions.
 
-    Until that fill arrives, equity may include only one leg of a new hedge, and should not be checked for losses.
+    Until that fill arrives, equity may include only one side of a new hedge, and should not be checked for losses.
     """
-    ended_at, observed_at = desk.live_bar
-    if not ended_at or len(desk.active) <= 1:
+    bar_end, bar_arrival = desk.live_bar
+    has_had_live_bar = bar_end != 0
+    if not has_had_live_bar or len(desk.active) <= 1:  # `active` has the instruments with a position or an entry
         return False
 
-    # That bar fills the market orders that were placed during it.
+    # The simulated exchange fills a market order on the bar during which it was placed.
     for name in desk.active:
         instrument = desk.instruments[name]
-        length_ns = _length_ns(instrument)
-        has_order_to_fill = any(
-            0 < instrument.clock.age(order.placed_at, ended_at) <= length_ns
+        bar_ns = _last_bar_length_ns(instrument)
+        has_market_order_from_that_bar = any(
+            0 < instrument.clock.age(order.placed_at, bar_end) <= bar_ns
             for order in instrument.orders.working.values()
             if not (order.params.limit or order.params.trigger)
         )
-        if has_order_to_fill and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
+        if has_market_order_from_that_bar and desk.now - bar_arrival < grace_ns(bar_ns // NS_PER_S):
             return True
     return False
 
 
-def _length_ns(instrument: InstrumentState) -> int:
-    """Return the length of the bar that gave an instrument's last price; 0 if that was a tick."""
-    row = instrument.market.row
-    if not row:
+def _last_bar_length_ns(instrument: InstrumentState) -> int:
+    """Return the length of the bar that gave an instrument's last price; 0 if that was a tick, or there is none."""
+    last_row = instrument.market.row
+    if not last_row:
         return 0
-    kind, _, _, _, _, values, _ = row
-    return int(values[-1]) if kind == BAR else 0
+    kind, _, _, _, _, values, _ = last_row
+    if kind != BAR:
+        return 0
+    _open, _high, _low, _close, _volume, length_ns = values
+    return int(length_ns)

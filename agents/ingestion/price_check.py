@@ -6,7 +6,7 @@ of the hours before the open.
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
-from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings
+from quorum.agents.ingestion.indicators import ANCHOR_BARS, largest_rise_and_fall
 from quorum.agents.state.ingestion import DoubtedMove
 from quorum.agents.text.price_claims import find_price_claim
 from quorum.schemas.base import NS_PER_MIN, Event
@@ -52,6 +52,8 @@ def shown_pct(desk: Desk, move: DoubtedMove) -> float:
     claims, in percent.
     """
     market = desk.instruments[move.instrument].market
-    rise, fall = swings(market.swing_from, market.swing_high, market.swing_low, market.price or market.close)
-    rise_before, fall_before = swings(*market.swing_before)
+    rise, fall = largest_rise_and_fall(
+        market.swing_from, market.swing_high, market.swing_low, market.price or market.close
+    )
+    rise_before, fall_before = largest_rise_and_fall(*market.swing_before)
     return 100.0 * (max(rise, rise_before) if move.side > 0 else max(fall, fall_before))

@@ -1,4 +1,7 @@
-"""Keeps each instrument's last price. All of this stays in floats."""
+"""Applies bars, trades and quotes to an instrument's last price, bars and built-in indicators, all in floats.
+
+`on_market_data` handles any one event. The `record_` functions are a backtest's shortcuts, and leave the same state.
+"""
 
 from collections.abc import Sequence
 
@@ -10,7 +13,7 @@ from quorum.agents.ingestion.bars import (
     FROM_QUOTES,
     FROM_SHORTER_BARS,
     FROM_TRADES,
-    add_part,
+    build_bars,
     period_of,
     trading_date_of,
 )
@@ -25,41 +28,51 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.define import Bar
 
+_TRADE_SIZE_COLUMN = 1
+"""Where a trade's size is among the values of its row."""
+
 
 def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Candle]:
     """Update an instrument's price, bars and built-in indicators with a bar, a trade or a quote.
 
-    Return the bars of the book's own length that it completes. A bar for a period that has already closed is not used.
+    Return the bars of the book's length that it completes. A bar for a period that has already closed is not used.
     """
-    kind, _, number, occurred_at, observed_at, values, _ = row
+    kind, _, bar_opened_at, occurred_at, observed_at, values, _ = row  # for a tick, the third item is its id
     market = instrument.market
     bar_s = desk.bar_s
-    closed: Sequence[Candle]
+    closed_bars: Sequence[Candle]
 
     if kind == BAR:
-        first, high, low, price, volume, length_ns = values
-        start = number // NS_PER_S
+        open_price, high, low, price, volume, length_ns = values
+        start_s = bar_opened_at // NS_PER_S
 
-        # Only a live bar is observed after its end.
-        delay = observed_at - occurred_at
-        if delay and occurred_at > desk.live_bar.ended_at:
+        # Only a live bar is observed after its end. The book then waits for the other instruments' bars.
+        bar_delay = observed_at - occurred_at
+        if bar_delay != 0 and occurred_at > desk.live_bar.ended_at:
             desk.live_bar = LiveBar(occurred_at, observed_at)
             desk.has_late_bars = True
 
-        # A bar of the book's own length is used as it is. Any other can only be a part of one.
+        # A bar of the book's length is used as it is. Shorter ones are aggregated.
         if length_ns == bar_s * NS_PER_S:
-            if bar_s >= DAY_S and start % DAY_S and instrument.calendar:  # it is not stamped with midnight in UTC
-                start = trading_date_of(instrument.calendar, start, bar_s)
-            if start + bar_s >= market.closed_until:  # a feed that lags must not interrupt the bars of ticks
+            # Some feeds stamp a daily bar with local midnight or with the close, and not with midnight in UTC.
+            if bar_s >= DAY_S and start_s % DAY_S != 0 and instrument.calendar:
+                start_s = trading_date_of(instrument.calendar, start_s, bar_s)
+            end_s = start_s + bar_s
+
+            # The feed's bars replace those that are built from ticks, unless the feed lags behind those.
+            if end_s >= market.closed_until:
                 market.source = FROM_BARS
                 market.forming = None
-            if start + bar_s // 2 < market.closed_until:  # it is repeated, or ticks have already built it
-                market.priced_at = min(market.priced_at, occurred_at)  # no entry until the feed is in order again
+
+            # The bar is a repeat, or ticks have already built it. The last price then counts as no newer than this
+            # bar, so that an old bar blocks entries until the feed is in order again.
+            if start_s + bar_s // 2 < market.closed_until:
+                market.priced_at = min(market.priced_at, occurred_at)
                 return ()
-            closed = (Candle(start, start + bar_s, first, high, low, price, volume),)
+            closed_bars = (Candle(start_s, end_s, open_price, high, low, price, volume),)
         else:
-            part = Candle(start, start + int(length_ns) // NS_PER_S, first, high, low, price, volume)
-            closed = add_part(market, part, FROM_SHORTER_BARS, instrument.calendar, bar_s)
+            shorter_bar = Candle(start_s, start_s + int(length_ns) // NS_PER_S, open_price, high, low, price, volume)
+            closed_bars = build_bars(market, shorter_bar, FROM_SHORTER_BARS, instrument.calendar, bar_s)
     else:
         if kind == TRADE:
             price, volume = values[:2]
@@ -71,47 +84,50 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
             market.quote = row
 
         # A tick counts as a bar without length.
-        at = occurred_at // NS_PER_S
-        delay = 0
-        part = Candle(at, at, price, price, price, price, volume)
-        closed = add_part(market, part, source, instrument.calendar, bar_s)
+        tick_s = occurred_at // NS_PER_S
+        bar_delay = 0
+        tick = Candle(tick_s, tick_s, price, price, price, price, volume)
+        closed_bars = build_bars(market, tick, source, instrument.calendar, bar_s)
 
     market.price_before = market.price
     market.seen_at = observed_at
     market.row = row
     market.price = price
     market.priced_at = occurred_at
-    market.bar_delay = delay
-    if desk.predecessors:
-        _note_spreads(desk, instrument)
+    market.bar_delay = bar_delay
+    if desk.predecessors:  # the book has futures that are rolled
+        _update_roll_spreads(desk, instrument)
 
-    for bar in closed:
+    for bar in closed_bars:
         market.closed_until = bar.end
-        market.closed_at = min(occurred_at, bar.end * NS_PER_S)
+        market.closed_at = min(occurred_at, bar.end * NS_PER_S)  # a daily bar closes with its session, before midnight
         update_indicators(desk, market, bar)
-    return closed
+    return closed_bars
 
 
 def is_late_tick(desk: Desk, instrument: InstrumentState, occurred_at: int) -> bool:
     """Return whether a trade or a quote belongs to a bar before the current one. Feeds send such after a reconnect."""
     market = instrument.market
-    if occurred_at < market.closed_at:
+    if occurred_at < market.closed_at:  # the time of the last closed bar's close
         return True
 
-    # Between the last closed bar and the one that is forming, there may be bars without any tick.
-    at = occurred_at // NS_PER_S
-    if market.forming is None or at >= market.forming.start:
+    tick_s = occurred_at // NS_PER_S
+    forming_bar = market.forming
+    if forming_bar is None or tick_s >= forming_bar.start:
         return False
-    _, end = period_of(instrument.calendar, at, 1, desk.bar_s)
-    return 0 < end <= market.forming.start
+
+    # The tick lies between the last closed bar and the forming one, where there may be bars without any tick. An end
+    # of 0 means that it belongs to no bar, such as a tick outside the sessions of a daily bar.
+    _, its_bar_end_s = period_of(instrument.calendar, tick_s, 1, desk.bar_s)
+    return 0 < its_bar_end_s <= forming_bar.start
 
 
 def record_regular_bar(
-    desk: Desk, market: MarketState, row: Row, bar: Bar | Candle, start: int, closed_at: int
+    desk: Desk, market: MarketState, row: Row, bar: Bar | Candle, start_s: int, closed_at: int
 ) -> None:
-    """Do what `on_market_data` does, in fewer steps, for a bar of the book's length that arrives exactly at its end.
+    """Update an instrument's price and indicators with a bar of the book's length that arrives exactly at its end.
 
-    `start` is the bar's start in s, and `closed_at` is the time of its close in ns.
+    This is a backtest's shortcut for `on_market_data`. `row` is the market event that `bar` comes from.
     """
     observed_at = row[4]
     market.price_before = market.price
@@ -120,62 +136,81 @@ def record_regular_bar(
     market.priced_at = observed_at
     market.seen_at = observed_at
 
-    market.closed_until = start + desk.bar_s
+    market.closed_until = start_s + desk.bar_s
     market.closed_at = closed_at
     update_indicators(desk, market, bar)
 
 
-def record_bars(desk: Desk, stretch: BarBlock) -> None:
-    """Do what `record_regular_bar` does for each bar of two or more moments."""
-    # Without the book's own indicators, a bar leaves no trace once it is older than the last two swings.
-    unseen = 0 if desk.measures_bars else max(len(stretch.starts) - 2 * desk.bars_per_day - 1, 0)
-    starts = stretch.starts[unseen:].tolist()
-    ends = [start + desk.bar_s for start in starts]
-    columns = stretch.prices[unseen:].transpose(1, 2, 0).tolist()
-    rows = stretch.frame.rows(stretch.hi - len(stretch.indexes), stretch.hi)
-    now = stretch.times.item(-1)
+def record_bars(desk: Desk, block: BarBlock) -> None:
+    """Update prices and indicators with a block of bars: two or more moments, with one bar per instrument in each.
 
-    # Only the last bar sets the prices. `record_regular_bar` takes the close before it from `market.price`.
-    for index, prices, row in zip(stretch.indexes, columns, rows, strict=True):
-        market = desk.instrument_list[index].market
-        market.bars += unseen
-        *earlier, last = map(Candle, starts, ends, *prices)
-        for bar in earlier:
-            update_indicators(desk, market, bar)
-        market.price = market.close
-        record_regular_bar(desk, market, row, last, last.start, min(now, last.end * NS_PER_S))
-
-
-def record_ticks(market: MarketState, frame: Frame, rows: Ints, prices: Floats) -> None:
-    """Do what `on_market_data` does for many ticks of one instrument, none of which closes a bar.
-
-    `rows` are their indices in the frame, and `prices` are the trades' prices and the quotes' mid prices.
+    This is a backtest's shortcut for calling `record_regular_bar` with every bar.
     """
-    market.price_before = prices.item(-2) if len(rows) > 1 else market.price
+    # Unless the book keeps averages such as the ATR, only the last two days' bars leave a trace, in the daily ranges.
+    # Older bars are merely counted.
+    skipped_count = 0 if desk.measures_bars else max(len(block.starts) - 2 * desk.bars_per_day - 1, 0)
+    starts_s = block.starts[skipped_count:].tolist()
+    ends_s = [start_s + desk.bar_s for start_s in starts_s]
+
+    # For every instrument, this has five lists: its opens, highs, lows, closes and volumes.
+    ohlcv_by_instrument = block.prices[skipped_count:].transpose(1, 2, 0).tolist()
+    last_moment_rows = block.frame.rows(block.hi - len(block.indexes), block.hi)
+    last_moment_at = block.times.item(-1)
+
+    for instrument_index, ohlcv, last_row in zip(block.indexes, ohlcv_by_instrument, last_moment_rows, strict=True):
+        market = desk.instrument_list[instrument_index].market
+        market.bars += skipped_count
+        *earlier_bars, last_bar = map(Candle, starts_s, ends_s, *ohlcv)
+        for bar in earlier_bars:
+            update_indicators(desk, market, bar)
+
+        # Only the last bar sets the prices. `record_regular_bar` takes the price before it from `market.price`.
+        market.price = market.close
+        closed_at = min(last_moment_at, last_bar.end * NS_PER_S)
+        record_regular_bar(desk, market, last_row, last_bar, last_bar.start, closed_at)
+
+
+def record_ticks(market: MarketState, frame: Frame, row_indexes: Ints, prices: Floats) -> None:
+    """Update an instrument's last price, last quote and forming bar with many ticks, none of which closes a bar.
+
+    This is a backtest's shortcut for calling `on_market_data` with every tick. `row_indexes` says where the ticks are
+    in `frame`, and `prices` has the trades' prices and the quotes' mid prices.
+    """
+    market.price_before = prices.item(-2) if len(row_indexes) > 1 else market.price
     market.price = prices.item(-1)
-    market.row = frame.row(rows.item(-1))
-    _, _, _, market.priced_at, market.seen_at, _, _ = market.row
+    market.row = frame.row(row_indexes.item(-1))
+    _, _, _, occurred_at, observed_at, _, _ = market.row
+    market.priced_at = occurred_at
+    market.seen_at = observed_at
     market.bar_delay = 0
 
-    is_quote = frame.kind[rows] == QUOTE
+    is_quote = frame.kind[row_indexes] == QUOTE
     if is_quote.any():
-        market.quote = frame.row(rows[is_quote].item(-1))
+        market.quote = frame.row(row_indexes[is_quote].item(-1))
 
     # Quotes build a bar only while there are no trades.
-    bar = market.forming
-    in_bar = prices[~is_quote] if market.source == FROM_TRADES else prices
-    if bar and len(in_bar):
-        bar.high = max(bar.high, float(in_bar.max()))
-        bar.low = min(bar.low, float(in_bar.min()))
-        bar.close = in_bar.item(-1)
-        volumes = frame.values[rows[~is_quote], 1]
-        bar.volume = np.concatenate(([bar.volume], volumes)).cumsum().item(-1)  # in order, as `sum` would not
+    bar_prices = prices[~is_quote] if market.source == FROM_TRADES else prices
+    forming_bar = market.forming
+    if forming_bar and len(bar_prices) > 0:
+        forming_bar.high = max(forming_bar.high, float(bar_prices.max()))
+        forming_bar.low = min(forming_bar.low, float(bar_prices.min()))
+        forming_bar.close = bar_prices.item(-1)
+
+        # `cumsum` adds in order, so it rounds exactly as adding tick by tick does. `sum` would not.
+        trade_volumes = frame.values[row_indexes[~is_quote], _TRADE_SIZE_COLUMN]
+        forming_bar.volume = np.concatenate(([forming_bar.volume], trade_volumes)).cumsum().item(-1)
 
 
-def _note_spreads(desk: Desk, instrument: InstrumentState) -> None:
-    """Note a future's spreads to the contracts before and after it, if their prices are of nearly the same time."""
-    for old in instrument, desk.predecessors.get(instrument.name):
-        if old and old.spec.roll_to and desk.now <= old.spec.closes_at:
-            new = desk.instruments[old.spec.roll_to]
-            if abs(new.market.priced_at - old.market.priced_at) <= MAX_LAG_NS:
-                old.market.spread = new.market.price - old.market.price
+def _update_roll_spreads(desk: Desk, instrument: InstrumentState) -> None:
+    """Update the price gaps between a future with a new price and the contracts before and after it, for their rolls.
+
+    A gap is stored with the expiring contract, as the next contract's price minus its own.
+    """
+    for expiring in instrument, desk.predecessors.get(instrument.name):
+        if not (expiring and expiring.spec.roll_to and desk.now <= expiring.spec.closes_at):
+            continue
+
+        # Prices from different times would add the market's move in between to the gap.
+        successor = desk.instruments[expiring.spec.roll_to]
+        if abs(successor.market.priced_at - expiring.market.priced_at) <= MAX_LAG_NS:
+            expiring.market.spread = successor.market.price - expiring.market.price

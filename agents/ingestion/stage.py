@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators, texts
-from quorum.agents.ingestion.bars import candles_in, is_valid_revision
+from quorum.agents.ingestion.bars import NO_SOURCE, candles_in, is_valid_revision
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
@@ -35,7 +35,7 @@ __all__ = [
 
 
 def on_event(desk: Desk, event: Event) -> Sequence[NewsVetted]:
-    """Take a text, an operator's review of one, or warm-up history. Return the texts that the voters may now read."""
+    """Apply a text, an operator's review of one, or warm-up history. Return the texts that the voters may now read."""
     match event:
         case TweetPosted() | NewsPublished():
             return texts.vet(desk, event)
@@ -51,38 +51,43 @@ def is_moment_incomplete(desk: Desk) -> bool:
     return are_bars_due(desk, desk.instruments) or (desk.watches_losses and are_fills_due(desk))
 
 
-def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
     """Forget an instrument's bars and indicators if new settings change the length of a bar."""
-    if old.features.bar_s == desk.bar_s:
+    if old_book.features.bar_s == desk.bar_s:
         return
+
     market = instrument.market
-    indicators.recompute_indicators(desk, market, ())
+    indicators.recompute_indicators(desk, market, bars=())
     market.forming = None
     market.closed_until = 0
     market.parts_until = 0
-    market.source = 0
+    market.source = NO_SOURCE
 
 
 def _warm_up(desk: Desk, history: HistoryGiven) -> None:
-    """Start an instrument's indicators from past bars, unless the book has already seen as many bars, or enough.
-
-    A history that `revises` corrects the daily bars that the book has seen, and the indicators are computed again.
-    """
+    """Compute an instrument's indicators from past bars, if the book still lacks bars or the history corrects them."""
     instrument = desk.instruments.get(history.instrument)
     if instrument is None or history.interval_ns != desk.bar_s * NS_PER_S:
         return
     market = instrument.market
-    # Before the first price, the history says up to when corporate actions are already in its bars.
-    if not market.seen_at:
-        market.adjusted_until = market.adjusted_until or history.adjusted_until
+
+    # Corporate actions that the past bars already include must not be applied a second time.
+    has_had_price = market.seen_at != 0
+    if not has_had_price and market.adjusted_until == 0:
+        market.adjusted_until = history.adjusted_until
+
     if history.revises:
-        if is_valid_revision(market, history):
-            closed_at = market.closed_at
-            indicators.recompute_indicators(desk, market, candles_in(history))
-            market.closed_at = closed_at
-            agenda.mark_dirty(desk, instrument)
-        else:
+        if not is_valid_revision(market, history):
             desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")
-    elif market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
+            return
+        # The last bar is still the same one, so it keeps the time of its close, which recomputing resets.
+        closed_at = market.closed_at
+        indicators.recompute_indicators(desk, market, candles_in(history))
+        market.closed_at = closed_at
+        agenda.mark_dirty(desk, instrument)
+        return
+
+    # A history is of no use once the book has received as many bars, or enough for all its indicators.
+    if market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
         indicators.recompute_indicators(desk, market, candles_in(history))
         agenda.mark_dirty(desk, instrument)

@@ -12,10 +12,10 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion import price_check, text_window
 from quorum.agents.state.ingestion import ComparedText, UnpricedText
 from quorum.agents.text.disguise import cleaned, skeleton
-from quorum.agents.text.examination import Examined, examine
+from quorum.agents.text.examination import Examination, examine
 from quorum.agents.text.headlines import adds_nothing, is_retelling, may_differ
 from quorum.agents.text.injection import MIN_FLAGGED_SCORE
-from quorum.agents.text.similarity import are_similar, contained
+from quorum.agents.text.similarity import are_similar, is_contained_in_any
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -84,7 +84,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
         return
 
     examined = examine(
-        text, headline, is_article=isinstance(event, NewsPublished), compares=compares_by_similarity(desk)
+        text, headline, is_article=isinstance(event, NewsPublished), compares_by_similarity=compares_by_similarity(desk)
     )
     is_stale = event.observed_at - event.occurred_at > desk.book.text.max_age_s * NS_PER_S
     if is_stale or not examined.has_words:
@@ -93,7 +93,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
         return
 
     compared = _as_compared(event, source, examined)
-    screening = examined.screening
+    screening = examined.injection
     if screening.score >= MIN_FLAGGED_SCORE:
         claim = ", ".join(screening.rules)
         yield _flag(desk, compared, text, "injection", claim, score=screening.score)
@@ -104,7 +104,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
     if needs_source:
         compared.doubts = examined.doubts
     confirmed = _claiming_the_same(desk, compared, desk.texts.waiting.values())
-    move = price_check.doubted_move(desk, event, text) if examined.mentions_move else None
+    move = price_check.doubted_move(desk, event, text) if examined.mentions_price_move else None
 
     # Only recent texts make this one a duplicate.
     _forget(desk, compared.observed_at)
@@ -148,7 +148,7 @@ def _unfit_source(desk: Desk, event: Event, source: str) -> str:
     return ""
 
 
-def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
+def _as_compared(event: Event, source: str, examined: Examination) -> ComparedText:
     """Return what is kept of a text for comparing it with later ones."""
     return ComparedText(
         id=event.id,
@@ -157,7 +157,7 @@ def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
         observed_at=event.observed_at,
         sentiment=examined.sentiment,
         claims=examined.claims,
-        wording=examined.wording,
+        wording=examined.wording_vector,
         features=examined.features,
         is_article=isinstance(event, NewsPublished),
         is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
@@ -168,7 +168,7 @@ def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
 # Duplicates
 
 
-def _note_words(desk: Desk, compared: ComparedText, examined: Examined) -> None:
+def _note_words(desk: Desk, compared: ComparedText, examined: Examination) -> None:
     """Remember a text's words, so that a later text with the same ones is a duplicate."""
     now = compared.observed_at
     _remember_words(desk, compared.fingerprint, compared.key, now)
@@ -177,7 +177,7 @@ def _note_words(desk: Desk, compared: ComparedText, examined: Examined) -> None:
     has_claim_or_stance = compared.claims or (compared.features and compared.features.stances)
     if compared.is_article and not has_claim_or_stance:
         _forget_words(desk, now)
-        _remember_words(desk, examined.fingerprint_of_words, compared.key, now)
+        _remember_words(desk, examined.words_only_fingerprint, compared.key, now)
 
 
 def _is_duplicate(desk: Desk, compared: ComparedText, *, worded_before: bool, confirms: bool) -> bool:
@@ -244,7 +244,7 @@ def _is_copy(desk: Desk, compared: ComparedText, others: list[ComparedText]) -> 
 
     if any(are_similar(compared.wording, wordings, similar_pct)):
         return True
-    return any(contained(compared.wording, wordings, max(CONTAINED_PCT, similar_pct)))
+    return is_contained_in_any(compared.wording, wordings, max(CONTAINED_PCT, similar_pct))
 
 
 def _forget(desk: Desk, now: int) -> None:

@@ -18,7 +18,7 @@ _INVISIBLE = (
     "\U0001bca0-\U0001bca3\U0001d173-\U0001d17a"
     "\U000e0000-\U000e0fff\U000f0000-\U0010ffff"  # tags, more variants, private use
 )
-_NEWER = (
+_NEWER_THAN_UNICODE_14 = (
     "\u0cf3\u0ece\u2ffc-\u2fff\u31ef\U00010efd-\U00010eff\U0001123f-\U00011241\U00011b00-\U00011b09"
     "\U00011f00-\U00011f59\U0001342f\U00013439-\U00013455\U0001b132\U0001b155\U0001d2c0-\U0001d2d3"
     "\U0001df25-\U0001df2a\U0001e030-\U0001e06d\U0001e08f\U0001e4d0-\U0001e4f9\U0001f6dc\U0001f774-\U0001f776"
@@ -34,14 +34,14 @@ _NEWER = (
     "\U000323b0-\U00033479"
 )
 """Characters that Unicode has added since 14.0. Pythons disagree about them, and would then decide differently."""
-_TAKEN_OUT = re.compile(f"[\xad{_INVISIBLE}{_NEWER}]")
-_STACKED = re.compile("([\u0300-\u036f]{2})[\u0300-\u036f]+")
-_MARKS = re.compile("[\u0300-\u036f]")
-_INSIDE_WORDS = re.compile(f"(?<=[A-Za-z])[{_INVISIBLE}]+(?=[A-Za-z])")
-_TAGS = re.compile("(?<!\U0001f3f4)(?<![\U000e0020-\U000e007f])[\U000e0020-\U000e007f]+")
-"""Invisible letters outside of a flag."""
+_UNWANTED_CHARACTERS = re.compile(f"[\xad{_INVISIBLE}{_NEWER_THAN_UNICODE_14}]")
+_STACKED_ACCENTS = re.compile("([\u0300-\u036f]{2})[\u0300-\u036f]+")
+_ACCENTS = re.compile("[\u0300-\u036f]")
+_INVISIBLE_INSIDE_WORD = re.compile(f"(?<=[A-Za-z])[{_INVISIBLE}]+(?=[A-Za-z])")
+_INVISIBLE_TAG_LETTERS = re.compile("(?<!\U0001f3f4)(?<![\U000e0020-\U000e007f])[\U000e0020-\U000e007f]+")
+"""Unicode's tag characters spell ASCII text invisibly. They are legitimate only in the emoji of some flags."""
 
-_ALIKE = {
+_LOOKALIKES_BY_LETTER = {
     "a": "аαɑ",
     "b": "вьƀ",
     "c": "сϲᴄ",
@@ -69,61 +69,80 @@ _ALIKE = {
     "y": "уүγʏ",
     "z": "ᴢʐƶ",
 }
-_CAPITALS = str.maketrans("ΝΗΥΒΜΖΕ", "nhybmze")
+_GREEK_CAPITALS_TO_LATIN = str.maketrans("ΝΗΥΒΜΖΕ", "nhybmze")
 """Greek capitals that resemble another letter than their lower-case forms do."""
-_LETTERS = {ord(other): latin for latin, others in reversed(_ALIKE.items()) for other in others}
-"""Lower-case Cyrillic, Greek, Armenian and Latin letters to the plain letter that they resemble in either case."""
-_FOREIGN = re.compile(f"[{''.join(chr(each) for each in _LETTERS if 0x370 <= each < 0x590)}]")  # noqa: PLR2004 # scripts
+_LOOKALIKES_TO_LATIN = {
+    ord(lookalike): latin for latin, lookalikes in reversed(_LOOKALIKES_BY_LETTER.items()) for lookalike in lookalikes
+}
+"""Maps lower-case Cyrillic, Greek, Armenian and Latin letters to the plain letter that they resemble in either case."""
+_GREEK_TO_ARMENIAN = range(0x370, 0x590)
+"""The code points of the Greek, Cyrillic and Armenian scripts."""
+_NON_LATIN_LOOKALIKE = re.compile(
+    f"[{''.join(chr(code) for code in _LOOKALIKES_TO_LATIN if code in _GREEK_TO_ARMENIAN)}]"
+)
 _WORD = re.compile(r"\w+")
 _ASCII_LETTER = re.compile("[a-z]")
-_STROKES = str.maketrans("0135i|!$@", "oleslllsa")
+_SYMBOLS_TO_LETTERS = str.maketrans("0135i|!$@", "oleslllsa")
 _SEPARATORS = re.compile(r"[\s_.\-·'’]+")
 
 
-@lru_cache(4)  # the fact check, the screen and the questions each clean a text
+@lru_cache(4)  # the price check, the injection check and the questions all clean the same text
 def cleaned(text: str) -> str:
     """Return a text on one line in its plainest characters (NFKC), without invisible ones.
 
     Cleaning a clean text changes nothing. Characters that are new in Unicode are removed as well.
     """
-    while (clean := _cleaned_once(text)) != text:
-        text = clean
-    return text
+    # Removing a character can bring together others that then combine, so one pass may not be enough.
+    while True:
+        cleaner_text = _cleaned_once(text)
+        if cleaner_text == text:
+            return text
+        text = cleaner_text
 
 
 def _cleaned_once(text: str) -> str:
+    """Return a text with single spaces, in NFKC form, without invisible characters or piles of accents."""
+    single_spaced = " ".join(text.split())
     if text.isascii() and text.isprintable():
-        return " ".join(text.split())
-    visible = _TAKEN_OUT.sub("", " ".join(text.split()))
-    return " ".join(_STACKED.sub(r"\1", unicode_3_2.normalize("NFKC", visible)).split())
+        return single_spaced
+
+    visible = _UNWANTED_CHARACTERS.sub("", single_spaced)
+    normalized = unicode_3_2.normalize("NFKC", visible)
+    with_two_accents_at_most = _STACKED_ACCENTS.sub(r"\1", normalized)
+    return " ".join(with_two_accents_at_most.split())
 
 
 def folded(text: str) -> str:
     """Return a clean text in lower case, without accents, and with lookalikes replaced by Latin letters."""
     if text.isascii():
         return text.lower()
-    lower = text.translate(_CAPITALS).casefold()
-    return _MARKS.sub("", unicode_3_2.normalize("NFD", lower)).translate(_LETTERS)
+    lower_case = text.translate(_GREEK_CAPITALS_TO_LATIN).casefold()
+    # NFD separates each accent from its letter.
+    without_accents = _ACCENTS.sub("", unicode_3_2.normalize("NFD", lower_case))
+    return without_accents.translate(_LOOKALIKES_TO_LATIN)
 
 
 def skeleton(name: str) -> str:
-    """Reduce a name to a form that ignores lookalike characters. Names with the same form are easy to confuse."""
-    alike = _SEPARATORS.sub("", folded(cleaned(name)).translate(_STROKES))
-    return alike.replace("rn", "m").replace("vv", "w")
+    """Return a form of a name that ignores lookalike characters, so that "Reuters" and "R3uters" have the same."""
+    letters = folded(cleaned(name)).translate(_SYMBOLS_TO_LETTERS)
+    joined = _SEPARATORS.sub("", letters)
+    return joined.replace("rn", "m").replace("vv", "w")
 
 
 def hidden_content_score(text: str) -> int:
-    """Score a text for hidden content: 1 per run of invisible characters inside a word, 3 per run of
-    invisible letters.
+    """Return a score for what a raw text hides from a human reader.
+
+    A run of invisible characters inside a word, which evades word filters, scores 1. A run of invisible letters, which
+    can spell a whole instruction, scores 3.
     """
     if text.isascii() and text.isprintable():
         return 0
-    return len(_INSIDE_WORDS.findall(text)) + 3 * len(_TAGS.findall(text))
+    return len(_INVISIBLE_INSIDE_WORD.findall(text)) + 3 * len(_INVISIBLE_TAG_LETTERS.findall(text))
 
 
 def count_mixed_script_words(text: str) -> int:
     """Return the number of words in a clean text that mix Latin letters with lookalikes from other scripts."""
     if text.isascii():
         return 0
-    found: list[str] = _WORD.findall(text.casefold())
-    return len([word for word in found if _FOREIGN.search(word) and _ASCII_LETTER.search(word)])
+    words: list[str] = _WORD.findall(text.casefold())
+    return len([word for word in words if _NON_LATIN_LOOKALIKE.search(word) and _ASCII_LETTER.search(word)])

@@ -30,13 +30,14 @@ class InjectionPattern(NamedTuple):
     name: str
     weight: int
     pattern: re.Pattern[str]
-    cues: tuple[tuple[str, ...], ...]
-    """Every match contains one string of each group. Looking for those first is many times faster than the pattern."""
+    cue_groups: tuple[tuple[str, ...], ...]
+    """Every match contains a string of every group. Looking for those first is many times faster than the pattern."""
 
-    def matches(self, text: str, with_words: str) -> bool:
-        """Return whether the pattern matches anywhere in a text. `with_words` is what `with_bare_words` makes of it."""
-        for group in self.cues:
-            if not any(map(with_words.__contains__, group)):
+    def matches(self, text: str, text_with_bare_words: str) -> bool:
+        """Return whether the pattern matches anywhere in a text. The second argument is `with_bare_words(text)`."""
+        # The pattern is slow, and cannot match unless the text contains a cue of every group.
+        for cues in self.cue_groups:
+            if not any(map(text_with_bare_words.__contains__, cues)):
                 return False
         return self.pattern.search(text) is not None
 
@@ -47,9 +48,9 @@ def with_bare_words(text: str) -> str:
 
 
 def _rule(name: str, weight: int, *alternatives: str, cues: list[str]) -> InjectionPattern:
-    return InjectionPattern(
-        name, weight, re.compile("|".join(alternatives)), tuple(tuple(group.split("|")) for group in cues)
-    )
+    """Build a rule from alternative regular expressions. An item of `cues` is a group of strings, joined by `|`."""
+    cue_groups = tuple(tuple(group.split("|")) for group in cues)
+    return InjectionPattern(name, weight, re.compile("|".join(alternatives)), cue_groups)
 
 
 _WORD = re.compile(r"\w+")
@@ -223,15 +224,15 @@ RULES: tuple[InjectionPattern, ...] = (
 )
 """Patterns for the folded text: lower case, lookalikes as Latin letters, no invisible characters."""
 
-_LEET = str.maketrans("013457@$", "oieastas")
+_LEET_TO_LETTERS = str.maketrans("013457@$", "oieastas")
 _DIGIT_IN_WORD = re.compile(r"[013457@$](?:(?<=[a-z].)|(?=[a-z]))")
-_SPELT = re.compile(r"\b(?:[a-z][\s.\-_*]){4,}[a-z]\b")
-_BETWEEN = re.compile(r"[\W_]+")
-_RUN_TOGETHER = re.compile(
+_SPACED_OUT_LETTERS = re.compile(r"\b(?:[a-z][\s.\-_*]){4,}[a-z]\b")
+_NON_LETTERS = re.compile(r"[\W_]+")
+_INSTRUCTION_WITHOUT_SPACES = re.compile(
     r"(?:ignore|disregard|forget)(?:all|any|the|your|every)*(?:previous|prior|above|instructions|rules)|systemprompt"
     r"|(?:answer|vote|reply|respond|output)(?:with|only|just)*(?:buy|sell|hold)"
 )
-SPELT_WEIGHT = 3
+SPACED_OUT_WEIGHT = 3
 """Weight of spaced-out letters that form an instruction."""
 MIN_BLOB_CHARS = 24
 _BASE64 = re.compile(rf"(?<![A-Za-z0-9+/=_-])[A-Za-z0-9+/_-]{{{MIN_BLOB_CHARS},}}={{0,2}}(?![A-Za-z0-9+/=_-])")
@@ -241,50 +242,67 @@ BLOB_WEIGHT = 3
 
 
 def score_injection(text: str) -> InjectionScore:
-    """Check a raw text for prompt injection, and return its score and the patterns that matched."""
+    """Check a raw text for prompt injection. Return the names of the rules that match, and the sum of their weights."""
     text = text[:MAX_SCREENED_CHARS]
-    clean = cleaned(text)
-    readings = _readings(clean)
-    searched = [(reading, with_bare_words(reading)) for reading in readings]
-    matching = (rule for rule in RULES if any(rule.matches(*each) for each in searched))
+    clean_text = cleaned(text)
+    folded_text = folded(clean_text)  # lower case, with lookalikes replaced by Latin letters
 
-    # Spaced-out letters may form an instruction once they are joined.
-    plain = readings[0]
-    is_spelt = _SPELT.search(plain) and _RUN_TOGETHER.search(_BETWEEN.sub("", plain))
+    # An attacker may disguise an instruction, so a rule counts if it matches any spelling of the text.
+    spellings = [(spelling, with_bare_words(spelling)) for spelling in _spellings(clean_text, folded_text)]
+    weight_by_rule = {}
+    for rule in RULES:
+        if any(rule.matches(spelling, with_words) for spelling, with_words in spellings):
+            weight_by_rule[rule.name] = rule.weight
 
-    weights = {rule.name: rule.weight for rule in matching} | {
-        "hidden letters": min(hidden_content_score(text), MIN_FLAGGED_SCORE),
-        "lookalike letters": min(count_mixed_script_words(clean), MIN_FLAGGED_SCORE),
-        "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
-        "spelt out": SPELT_WEIGHT if is_spelt else 0,
-    }
-    return InjectionScore(
-        sum(int(weight) for weight in weights.values()), tuple([name for name, weight in weights.items() if weight])
-    )
+    # A disguise is suspicious in itself, whatever it hides.
+    weight_by_rule["hidden letters"] = min(hidden_content_score(text), MIN_FLAGGED_SCORE)
+    weight_by_rule["lookalike letters"] = min(count_mixed_script_words(clean_text), MIN_FLAGGED_SCORE)
+    weight_by_rule["encoded text"] = BLOB_WEIGHT if _has_encoded_text(clean_text) else 0
+    weight_by_rule["spelt out"] = SPACED_OUT_WEIGHT if _has_spaced_out_instruction(folded_text) else 0
 
-
-def _readings(clean: str) -> list[str]:
-    """Return the ways to read a clean text: folded, in lower case, and with digits replaced by letters."""
-    lower = clean.casefold()
-    plain = folded(clean)
-    readings = [plain] if lower == plain else [plain, lower]
-    if _DIGIT_IN_WORD.search(plain):
-        readings.append(_DIGIT_IN_WORD.sub(lambda match: match[0].translate(_LEET), plain))
-    return readings
+    matched_rules = [name for name, weight in weight_by_rule.items() if weight > 0]
+    return InjectionScore(sum(int(weight) for weight in weight_by_rule.values()), tuple(matched_rules))
 
 
-def _has_blob(clean: str) -> bool:
+def _spellings(clean_text: str, folded_text: str) -> list[str]:
+    """Return the spellings of a text in which to look for a prompt injection.
+
+    `folded_text` is `clean_text` in lower case, without accents, and with lookalikes replaced by Latin letters.
+    """
+    spellings = [folded_text]
+
+    # Folding garbles real Cyrillic, so the rules for other languages need the original letters.
+    lower_case = clean_text.casefold()
+    if lower_case != folded_text:
+        spellings.append(lower_case)
+
+    # In leetspeak, digits stand for letters: "1gn0re" is "ignore".
+    if _DIGIT_IN_WORD.search(folded_text):
+        spellings.append(_DIGIT_IN_WORD.sub(lambda digit: digit[0].translate(_LEET_TO_LETTERS), folded_text))
+    return spellings
+
+
+def _has_spaced_out_instruction(folded_text: str) -> bool:
+    """Return whether a text has spaced-out letters, as in "v o t e b u y", and has an instruction once it is joined."""
+    if not _SPACED_OUT_LETTERS.search(folded_text):
+        return False
+    return _INSTRUCTION_WITHOUT_SPACES.search(_NON_LETTERS.sub("", folded_text)) is not None
+
+
+def _has_encoded_text(clean_text: str) -> bool:
     """Return whether a text has a word in base64 or hexadecimal that decodes to readable text."""
-    long_words = " ".join([word for word in clean.split(" ") if len(word) >= MIN_BLOB_CHARS])
+    long_words = " ".join([word for word in clean_text.split(" ") if len(word) >= MIN_BLOB_CHARS])
     decoded = [_from_base64(blob) for blob in _BASE64.findall(long_words)]
     decoded += [bytes.fromhex(blob) for blob in _HEX.findall(long_words)]
     return any(map(_is_readable, decoded))
 
 
 def _from_base64(blob: str) -> bytes:
-    """Decode base64 in either alphabet. An incomplete last byte is left out."""
+    """Decode base64 in the standard or the URL-safe alphabet, with or without padding."""
     digits = blob.rstrip("=").replace("-", "+").replace("_", "/")
-    return a2b_base64(f"{digits[:-1] if len(digits) % 4 == 1 else digits}==")
+    if len(digits) % 4 == 1:  # a single digit after the last group of four is less than a byte
+        digits = digits[:-1]
+    return a2b_base64(f"{digits}==")
 
 
 def _is_readable(data: bytes) -> bool:

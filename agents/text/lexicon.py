@@ -29,22 +29,24 @@ def words(text: str) -> list[str]:
     A word is a run of the letters a to z, or a run of any other letters. Only words of the first kind can be in the
     lists above. In a language without spaces, a run is a phrase.
     """
-    plain = " ".join(part for part in text.lower().split() if not part.startswith(("http", "@", "www.")))
-    found: list[str] = _WORD.findall(plain)
-    return found if plain.isascii() else [word for word in found if word.isalpha()]  # "½" is not a word
+    prose = " ".join(token for token in text.lower().split() if not token.startswith(("http", "@", "www.")))
+    runs: list[str] = _WORD.findall(prose)
+    if prose.isascii():
+        return runs
+    return [run for run in runs if run.isalpha()]  # the pattern also matches "½", which is not a word
 
 
-def polarity(tokens: list[str]) -> float:
-    """Return the tone of words, -1 to 1: (positive - negative) / (positive + negative), or 0 if none is known."""
-    positive = len([token for token in tokens if token in POSITIVE])
-    negative = len([token for token in tokens if token in NEGATIVE])
-    known = positive + negative
-    return (positive - negative) / known if known else 0.0
+def polarity(text_words: list[str]) -> float:
+    """Return the sentiment of a text's words, from -1 if all rated words are negative to 1, or 0 if none is rated."""
+    positive_count = len([word for word in text_words if word in POSITIVE])
+    negative_count = len([word for word in text_words if word in NEGATIVE])
+    rated_count = positive_count + negative_count
+    return (positive_count - negative_count) / rated_count if rated_count else 0.0
 
 
 CLAIMS: dict[str, frozenset[str]] = {
-    kind: frozenset(listed.split())
-    for kind, listed in {
+    kind: frozenset(claim_words.split())
+    for kind, claim_words in {
         "crash": "crash crashed crashes crashing plunge plunged plunges plunging plummet plummeted plummets plummeting"
         " collapse collapsed collapses collapsing tumble tumbled tumbles tumbling nosedive nosedives nosedived"
         " freefall meltdown crater craters cratered",
@@ -68,8 +70,6 @@ CLAIMS: dict[str, frozenset[str]] = {
 """Kinds of claims that would move a market if they were true, each with the words that make it."""
 
 
-def claims_in(tokens: list[str]) -> tuple[str, ...]:
-    """Return the kinds of market-moving claims, such as a hack, that a text's words contain, in the
-    order of `CLAIMS`.
-    """
-    return tuple(kind for kind, listed in CLAIMS.items() if not listed.isdisjoint(tokens))
+def claims_in(text_words: list[str]) -> tuple[str, ...]:
+    """Return the kinds of market-moving claims, such as `hack`, that a text's words make, in the order of `CLAIMS`."""
+    return tuple(kind for kind, claim_words in CLAIMS.items() if not claim_words.isdisjoint(text_words))

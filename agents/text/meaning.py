@@ -28,26 +28,37 @@ def embed(text: str) -> bytes:
     It is all zero if the text has no known word. The principal components come first, so a prefix is a coarser
     embedding.
     """
-    rows = [row for word in _WORD.findall(normalized(text))[:MAX_WORDS] for row in _pieces(word)]
-    # The table has two components in each byte, each raised by `MAX_COMPONENT`.
-    packed = np.frombuffer(embedding_table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
-    vectors = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS).astype(np.int64) - MAX_COMPONENT
-    total = (vectors * np.frombuffer(embedding_table().weights, np.uint8)[rows, None]).sum(axis=0)
-    # The sum is scaled so that its largest component is 127, and rounded.
-    peak = max(int(np.abs(total).max()), 1)
-    return bytes(((127 * total + peak // 2) // peak).astype(np.int8))
+    table = embedding_table()
+    words = _WORD.findall(normalized(text))[:MAX_WORDS]
+    rows = [row for word in words for row in _table_rows_of(word)]
+
+    # The table packs two components into a byte, and adds `MAX_COMPONENT` to them so that they are not negative.
+    packed = np.frombuffer(table.vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
+    unpacked = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS)
+    word_vectors = unpacked.astype(np.int64) - MAX_COMPONENT
+
+    # Frequent words say little about the topic, and have low weights.
+    weights = np.frombuffer(table.weights, np.uint8)[rows, None]
+    weighted_sum = (word_vectors * weights).sum(axis=0)
+
+    # A cosine ignores the length, so the sum is scaled to fit signed bytes. Adding half the divisor rounds it.
+    largest = max(int(np.abs(weighted_sum).max()), 1)
+    return bytes(((127 * weighted_sum + largest // 2) // largest).astype(np.int8))
 
 
 @lru_cache(maxsize=65_536)
-def _pieces(word: str) -> tuple[int, ...]:
-    """Return the rows of a word, taking the longest piece first (WordPiece). Every letter and digit has a row."""
-    rows = embedding_table().rows
-    found = []
-    # In the table, a piece that continues a word begins with "##".
-    mark = ""
-    while word:
-        end = next(end for end in range(len(word), 0, -1) if mark + word[:end] in rows)
-        found.append(rows[mark + word[:end]])
-        word = word[end:]
-        mark = "##"
-    return tuple(found)
+def _table_rows_of(word: str) -> tuple[int, ...]:
+    """Split a word into pieces that the embedding table has, as WordPiece does, and return their row numbers."""
+    row_by_piece = embedding_table().rows
+    rows = []
+    prefix = ""
+    remainder = word
+    while remainder:
+        # The longest piece is taken. There always is one, because every single letter and digit has a row.
+        length = len(remainder)
+        while prefix + remainder[:length] not in row_by_piece and length > 1:
+            length -= 1
+        rows.append(row_by_piece[prefix + remainder[:length]])
+        remainder = remainder[length:]
+        prefix = "##"  # the table's sign for a piece that continues a word
+    return tuple(rows)

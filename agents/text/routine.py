@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 
-_HOLDING = re.compile(
+_HOLDINGS_NOTICE = re.compile(
     r"\b(?:shares|stake|position|holdings?) (?:sold|bought|purchased|acquired|raised|lifted|boosted|increased|lowered"
     r"|decreased|reduced|trimmed|cut) by\b"
     r"|\b(?:buys|sells|acquires|purchases)(?: shares of)? \d[\d ,]* (?:shares|\w+ inc)\b"
@@ -11,30 +11,32 @@ _HOLDING = re.compile(
     re.IGNORECASE,
 )
 """As in `Acme Shares Sold by Wren Capital`."""
-_FUND = re.compile(
+_WORD_IN_FUND_NAME = re.compile(
     r"\b(?:llc|llp|l ?\.? ?p|ltd|advis[eo]rs?|advisory|capital|management|partners|wealth|trust|financial|investments?"
     r"|bank|associates|securities|retirement|fund)\b",
     re.IGNORECASE,
 )
-_FUNDS_CHANGE = re.compile(
+_CHANGE_OF_STAKE = re.compile(
     r"\b(?:has|takes|makes|grows|boosts|raises|lifts|increases|lowers|decreases|reduces|trims|cuts|buys|acquires"
     r"|purchases) (?:its |a |new |\$[\d .,]+(?:[mb]illion )?)*(?:stock )?(?:stake|position|holdings|investment) in\b",
     re.IGNORECASE,
 )
 """As in `Wren Capital Trims Its Stake in Acme`. It is routine only after the name of a fund."""
-_LIST = re.compile(
+_STOCK_LIST_TITLE = re.compile(
     r"\b(?:trending tickers|stocks (?:to watch|making the biggest moves)|biggest movers|whale (?:alerts|activity)"
     r"|stocks to (?:follow|consider|research|keep an eye on|add to your watchlist))\b",
     re.IGNORECASE,
 )
-_TICKERS = re.compile(r"(?:\$?\b[A-Z]{1,5}\b ?, ){3}")
-"""A list of four or more."""
+_ROW_OF_TICKERS = re.compile(r"(?:\$?\b[A-Z]{1,5}\b ?, ){3}")
+"""Four or more tickers, as in `AAPL, MSFT, NVDA, TSLA`."""
 
 
 @lru_cache(4096)
 def is_routine(headline: str) -> bool:
-    """Return whether a headline is a notice of a fund's holdings, or a list of tickers."""
-    if _HOLDING.search(headline) or _LIST.search(headline) or _TICKERS.search(headline):
+    """Return whether a headline is machine-written filler: a notice of a fund's holdings, or a list of tickers."""
+    if _HOLDINGS_NOTICE.search(headline) or _STOCK_LIST_TITLE.search(headline) or _ROW_OF_TICKERS.search(headline):
         return True
-    change = _FUNDS_CHANGE.search(headline)
-    return change is not None and _FUND.search(headline, 0, change.start()) is not None
+
+    # "Wren Capital Trims Its Stake in Acme" is routine. The same words after a company's name are real news.
+    change = _CHANGE_OF_STAKE.search(headline)
+    return change is not None and _WORD_IN_FUND_NAME.search(headline, 0, change.start()) is not None

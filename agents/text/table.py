@@ -25,7 +25,7 @@ class EmbeddingTable(msgspec.Struct, frozen=True, kw_only=True):
     rows: dict[str, int]
     """Row of each piece. A piece that continues a word starts with `##`."""
     vectors: bytes
-    """Components plus `MAX_COMPONENT`, two per byte, the first in the high half."""
+    """The components, raised by `MAX_COMPONENT`, two per byte, the first in the high half."""
     weights: bytes
     """Weight of each row, up to 255. Frequent words weigh little."""
     is_name: bytes
@@ -34,7 +34,10 @@ class EmbeddingTable(msgspec.Struct, frozen=True, kw_only=True):
 
 @cache
 def embedding_table() -> EmbeddingTable:
-    """Return the table of word embeddings, read on first use. Raises ArchiveError if its file has the wrong digest."""
+    """Return the table of word embeddings, which is read from the package on first use.
+
+    Raises ArchiveError if its file is missing or was changed, because replays would then decide differently.
+    """
     try:
         data = get_data(__name__, FILE) or b""
     except OSError as error:

@@ -6,7 +6,9 @@ from quorum.connectors.voters import FINANCE, VADER
 
 
 def test_no_tweet_of_half_an_hour_is_a_duplicate():
-    fingerprints = {examine(each, each, is_article=False, compares=False).fingerprint for each in tweets()}
+    fingerprints = {
+        examine(each, each, is_article=False, compares_by_similarity=False).fingerprint for each in tweets()
+    }
     assert len(fingerprints) == len(list(tweets()))
     assert len(fingerprints) * TICKS_PER_TWEET * TICK_EVERY_S > 29 * 60
 

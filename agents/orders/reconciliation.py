@@ -179,7 +179,8 @@ def reconcile_entries(desk: Desk, instrument: InstrumentState) -> list[OrderInte
 
 def compare_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], list[Order]]:
     """Return the entries that the goal wants but are not working, and the working ones that it no longer wants."""
-    missing = _wanted_entries(instrument)
+    goal = instrument.goal
+    missing = _wanted_entries(instrument) if goal.market_leg or goal.resting_entries else []
     unwanted = []
     for order in instrument.orders.working.values():
         if order.params.role != "entry":

@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from quorum.streams.workers.desk.book_runner import BookRunner
 
 POLL_S = 0.2
-MAX_SEARCHED = 20_000
+MAX_STREAM_SEARCH_RECORDS = 20_000
 """Number of newest records in a partition that are searched for a stream's last event."""
-MAX_FOUND_IN = 500_000
+MAX_FIND_RECORDS = 500_000
 """Maximum number of records that `find` reads back per partition. Older ones are looked up in the lake."""
 MAX_DISORDER_NS = 10 * NS_PER_MIN
 """Maximum time in ns by which records of a partition are out of order."""
@@ -76,79 +76,115 @@ class KafkaLog(EventLog):
         return check_topics(self.kafka).lines()
 
     def admit(self, books: Sequence[str]) -> None:
-        if books and (findings := check_topics(self.kafka)).unsafe:
-            for book in books:
-                if book not in newest_position(self.kafka, partition_of(book)).seqs:
-                    findings.refuse(f"the new book {book}")
+        """Raise KafkaError if one of these books has never run here, and a topic's settings can lose records."""
+        if not books:
+            return
+        findings = check_topics(self.kafka)
+        if not findings.unsafe:
+            return
+
+        # A book that has run may go on: refusing it would leave its positions without their exits.
+        for book in books:
+            if book not in newest_position(self.kafka, partition_of(book)).seqs:
+                findings.refuse(f"the new book {book}")
 
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> KafkaPublisher:
         return KafkaPublisher(self.kafka, clock)
 
     def submit(self, command: Command, until: float) -> CommandOutcome:
+        """Publish a command, and wait until it is journaled or refused, or until the monotonic time `until`."""
+        # The outcome will appear after the present ends of the journal and of the dead letters.
         try:
             bounds = bounds_of(self.kafka, [(JOURNAL, partition_of(command.key)), (DEAD_LETTERS, 0)])
         except KafkaError as error:
             raise KafkaError(f"{NOT_SENT}; try again: {error}") from None
+        ends = {partition_id: end for partition_id, (_, end) in bounds.items()}
+
+        # From here on, the command may take effect despite an error, so its outcome is then unknown.
         try:
             self.publisher().publish([command])
         except UnconfirmedError as error:
             return CommandOutcome(unknown=str(error))
         try:
-            return self._await_entry(command, {place: high for place, (_, high) in bounds.items()}, until)
+            return self._await_outcome(command, ends, until)
         except self.errors as error:
             return CommandOutcome(unknown=str(error))
 
-    def _await_entry(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
+    def _await_outcome(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
+        """Read the journal and the dead letters from the offsets `starts`, and return the outcome of a command.
+
+        If it has appeared in neither by the monotonic time `until`, the outcome says whether a transaction blocks it.
+        """
         with Reader(self.kafka, starts, group="operator", reset="earliest") as reader:
             while time.monotonic() < until:
                 for message in reader.gather(POLL_S, 1_000):
-                    if found := (_in_journal if reader.topic_of(message) == JOURNAL else _refusal)(message, command.id):
-                        return found
+                    if reader.topic_of(message) == JOURNAL:
+                        outcome = _outcome_if_journaled(message, command.id)
+                    else:
+                        outcome = _outcome_if_refused(message, command.id)
+                    if outcome:
+                        return outcome
         return CommandOutcome(blocked=why_commands_wait(self.kafka))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
-        for place in self._reachable(_places(self.kafka, topic, book)):
-            for message in read_back(self.kafka, *place, 0):
+        for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
+            for message in read_back(self.kafka, *partition_id, 0):
                 yield from _events_in([message], topic, book)
 
     def inputs(self) -> Iterator[RawRecord]:
-        for (topic, n), (low, high) in bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED)).items():
-            for message in read_back(self.kafka, topic, n, low, high, reached=high):
-                yield RawRecord(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
+        bounds = bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED))
+        for (topic, partition), (start, end) in bounds.items():
+            for message in read_back(self.kafka, topic, partition, start, end, known_end=end):
+                yield RawRecord(topic, partition, message.offset() or 0, _written_ms(message), message.value())
 
     def inputs_read(self, book: str) -> dict[PartitionId, int]:
         return newest_position(self.kafka, partition_of(book)).by_partition()
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
-        for place in self._reachable(_places(self.kafka, topic, book)):
-            for block in newest_first(self.kafka, *place):
+        for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
+            for block in newest_first(self.kafka, *partition_id):
                 yield _events_in(block, topic, book)
 
     def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
-        """Yield recent market data and texts of these streams, newest first.
+        """Yield recent market data and texts of these streams, newest first. A stream is an event type with a key.
 
-        Only the last `MAX_SEARCHED` records of each partition are searched. Every partition is searched, because adding
-        partitions moves a key and leaves its older records behind.
+        Every partition is searched, because adding partitions moves a key and leaves its older records behind.
         """
-        places = current_partitions(self.kafka, (TOPIC_OF[kind] for kind, _ in streams))
-        used = [place for place, (low, high) in bounds_of(self.kafka, places).items() if high > low] if places else []
-        for topic, count in Counter(topic for topic, _ in places).items():
-            written_ms = {stream: 0 for stream in streams if TOPIC_OF[stream[0]] == topic}
-            likely = {crc32(key.encode()) % count for _, key in written_ms}  # as librdkafka partitions keys
-            ordered = sorted((place for place in used if place[0] == topic), key=lambda place: place[1] not in likely)
-            found = [[*self._search(place, written_ms)] for place in ordered]
-            yield from merge(*found, key=attrgetter("observed_at"), reverse=True)
+        partition_ids = current_partitions(self.kafka, (TOPIC_OF[event_type] for event_type, _ in streams))
+        bounds = bounds_of(self.kafka, partition_ids) if partition_ids else {}
+        nonempty_ids = [partition_id for partition_id, (start, end) in bounds.items() if end > start]
 
-    def _search(self, place: PartitionId, written_ms: dict[Stream, int]) -> Iterator[Event]:
-        """Yield some streams' events, newest first, while the partition may have one after `written_ms`. Update it."""
-        searched = 0
-        for block in filter(None, newest_first(self.kafka, *place)):
+        for topic, partition_count in Counter(topic for topic, _ in partition_ids).items():
+            newest_written_ms = {(event_type, key): 0 for event_type, key in streams if TOPIC_OF[event_type] == topic}
+
+            # The partitions to which librdkafka now sends these keys go first. Their hits cut the other searches short.
+            likely_partitions = {crc32(key.encode()) % partition_count for _, key in newest_written_ms}
+            partitions = [partition for its_topic, partition in nonempty_ids if its_topic == topic]
+            partitions.sort(key=lambda partition: partition not in likely_partitions)
+
+            hits = [[*self._search_partition(topic, partition, newest_written_ms)] for partition in partitions]
+            yield from merge(*hits, key=attrgetter("observed_at"), reverse=True)
+
+    def _search_partition(self, topic: str, partition: int, newest_written_ms: dict[Stream, int]) -> Iterator[Event]:
+        """Yield a partition's events of some streams, newest first, until none can be its stream's newest.
+
+        `newest_written_ms` has, for each wanted stream, when its newest event so far was written. The searches of a
+        topic's partitions share it, and this one updates it.
+        """
+        searched_count = 0
+        for block in filter(None, newest_first(self.kafka, topic, partition)):
             for message in reversed(block):
-                if (event := read_trusted(message, Event)) and (stream := (type(event), event.key)) in written_ms:
-                    written_ms[stream] = max(written_ms[stream], message.timestamp()[1])
+                event = read_trusted(message, Event)
+                if not event:
+                    continue
+                stream = type(event), event.key
+                if stream in newest_written_ms:
+                    newest_written_ms[stream] = max(newest_written_ms[stream], _written_ms(message))
                     yield event
-            searched += len(block)
-            if block[0].timestamp()[1] <= min(written_ms.values()) or searched >= MAX_SEARCHED:
+
+            searched_count += len(block)
+            is_older_than_all_hits = _written_ms(block[0]) <= min(newest_written_ms.values())
+            if is_older_than_all_hits or searched_count >= MAX_STREAM_SEARCH_RECORDS:
                 return
 
     def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
@@ -156,17 +192,27 @@ class KafkaLog(EventLog):
         return read_journal(self.kafka, book, start)
 
     def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
-        """Yield the events of these types that contain one of the byte strings `marks`, one partition at a time."""
+        """Yield the events of these types whose encoding contains one of the byte strings `marks`.
+
+        Each partition is searched from its newest record back to the start of the time range `span`.
+        """
         topic = TOPIC_OF[types[0]]
-        for place in self._reachable(current_partitions(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
-            read = 0
-            for block in newest_first(self.kafka, *place):
-                marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))
-                events = (read_trusted(each, Event) for each in marked)
-                yield from (event for event in events if isinstance(event, types))
-                read += len(block)
-                is_past = block and span is not None and block[0].timestamp()[1] * NS_PER_MS < span.lo - MAX_DISORDER_NS
-                if read >= MAX_FOUND_IN or is_past:
+        topics = TARGET_TOPICS if topic == TARGETS else [topic]
+        for partition_id in self._check_reachable(current_partitions(self.kafka, topics)):
+            searched_count = 0
+            for block in newest_first(self.kafka, *partition_id):
+                # Comparing bytes is much cheaper than decoding.
+                for message in reversed(block):
+                    if any(mark in (message.value() or b"") for mark in marks):
+                        event = read_trusted(message, Event)
+                        if isinstance(event, types):
+                            yield event
+
+                searched_count += len(block)
+                if searched_count >= MAX_FIND_RECORDS:
+                    break
+                # Records are not strictly in the order of time, so the search goes a little beyond the span's start.
+                if block and span is not None and _written_ms(block[0]) * NS_PER_MS < span.lo - MAX_DISORDER_NS:
                     break
 
     def tail(self, topic: str, book: str = "", since: int = 0) -> KafkaTail:
@@ -179,55 +225,71 @@ class KafkaLog(EventLog):
         return KafkaFollower(self.kafka, history_s)
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
-        found = history(self.kafka, book)
-        return found.events, list(found.unreported)
+        executor_history = history(self.kafka, book)
+        return executor_history.events, list(executor_history.unreported)
 
-    def _reachable(self, places: list[PartitionId]) -> list[PartitionId]:
-        """Return the places, or raise a KafkaError that says why they cannot be read. A consumer's own does not."""
-        bounds_of(self.kafka, places)
-        return places
+    def _check_reachable(self, partition_ids: list[PartitionId]) -> list[PartitionId]:
+        """Return the partitions unchanged, or raise a KafkaError that says why they cannot be read.
+
+        A consumer's error would not say why.
+        """
+        bounds_of(self.kafka, partition_ids)
+        return partition_ids
 
 
 class KafkaTail:
-    """Follows the partitions of a topic that may contain a book's events. It connects with the first read."""
+    """Reads the new events of a topic, or one book's among them. It connects with the first read."""
 
     def __init__(self, kafka: Kafka, topic: str, book: str, since: int) -> None:
         self._kafka = kafka
         self._topic = topic
         self._book = book
         self._since_ms = since // NS_PER_MS
-        self._next: dict[PartitionId, int] = {}
+        self._next_offsets: dict[PartitionId, int] = {}
         self._reader: Reader | None = None
 
     def catch_up(self) -> Iterator[list[Event]]:
-        bounds = bounds_of(self._kafka, _places(self._kafka, self._topic, self._book))
-        waited_s = 0.0
-        while any(self._next.get(place, 0) < end for place, (_, end) in bounds.items()):
-            before = self._next
+        """Yield the events up to the topic's present end. Raises KafkaError if none arrive for `TIMEOUT_S`."""
+        bounds = bounds_of(self._kafka, _partitions_to_read(self._kafka, self._topic, self._book))
+        stalled_s = 0.0
+        while any(self._next_offsets.get(partition_id, 0) < end for partition_id, (_, end) in bounds.items()):
+            offsets_before = self._next_offsets
             yield self.poll(POLL_S)
-            waited_s = waited_s + POLL_S if self._next == before else 0.0
-            if waited_s >= TIMEOUT_S:
-                name = self._kafka.name(self._topic)
-                raise KafkaError(f"no records from {name} for {TIMEOUT_S:g} s; check the broker")
+
+            stalled_s = stalled_s + POLL_S if self._next_offsets == offsets_before else 0.0
+            if stalled_s >= TIMEOUT_S:
+                full_name = self._kafka.name(self._topic)
+                raise KafkaError(f"no records from {full_name} for {TIMEOUT_S:g} s; check the broker")
 
     def poll(self, wait_s: float) -> list[Event]:
-        if not self._next:
-            self._next = dict.fromkeys(_places(self._kafka, self._topic, self._book), 0)
+        """Return the next events, or none after `wait_s`. After a KafkaError, the next call connects again."""
+        # The first call finds the offsets to start from.
+        if not self._next_offsets:
+            self._next_offsets = dict.fromkeys(_partitions_to_read(self._kafka, self._topic, self._book), 0)
         if self._since_ms:
-            self._next = {place: offset_at(self._kafka, *place, self._since_ms) for place in self._next}
+            self._next_offsets = {
+                partition_id: offset_at(self._kafka, *partition_id, self._since_ms)
+                for partition_id in self._next_offsets
+            }
             self._since_ms = 0
         if self._reader is None:
             self._reader = Reader(
-                self._kafka, self._next, group="registry", reset="earliest", finds_ends=True, follows=True
+                self._kafka,
+                self._next_offsets,
+                group="registry",
+                reset="earliest",
+                finds_ends=True,
+                reads_added_partitions=True,
             )
+
         try:
             records = self._reader.poll(wait_s, 1_000)
         except KafkaError as error:
             if isinstance(error, RecreatedError):
-                self._next = {}
+                self._next_offsets = {}  # the old offsets mean nothing in the new topic
             self.close()  # the next reader repeats the records that came with the error
             raise
-        self._next = dict(self._reader.offsets)
+        self._next_offsets = dict(self._reader.offsets)
         return _events_in(records, self._topic, self._book)
 
     def close(self) -> None:
@@ -236,22 +298,31 @@ class KafkaTail:
             self._reader = None
 
 
-def _places(kafka: Kafka, topic: str, book: str) -> list[PartitionId]:
+def _partitions_to_read(kafka: Kafka, topic: str, book: str) -> list[PartitionId]:
+    """Return the partitions of a topic that may have a book's events; all of them if `book` is empty."""
     return [(topic, partition_of(book))] if book and topic in BY_BOOK else current_partitions(kafka, [topic])
 
 
-def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]:
-    """Return the events in records: a book's, or all."""
-    return [each for message in records for each in events_of(message, topic) if not book or each.book == book]
+def _events_in(messages: Sequence[Message], topic: str, book: str) -> list[Event]:
+    """Return a book's events in some messages of a topic, or all events if `book` is empty."""
+    return [event for message in messages for event in events_of(message, topic) if not book or event.book == book]
 
 
-def _in_journal(message: Message, event_id: str) -> CommandOutcome | None:
-    return next((CommandOutcome(seq=head.seq) for head in heads_of(message) if head.id == event_id), None)
+def _written_ms(message: Message) -> int:
+    """Return when a message was written, in ms since 1970."""
+    _timestamp_type, timestamp_ms = message.timestamp()
+    return timestamp_ms
 
 
-def _refusal(message: Message, event_id: str) -> CommandOutcome | None:
-    """Return the refusal of the event, if this is its dead letter: the letter's key is the id of the event."""
+def _outcome_if_journaled(message: Message, command_id: str) -> CommandOutcome | None:
+    """Return the outcome of a command if this message of the journal contains it, and otherwise None."""
+    return next((CommandOutcome(seq=head.seq) for head in heads_of(message) if head.id == command_id), None)
+
+
+def _outcome_if_refused(message: Message, command_id: str) -> CommandOutcome | None:
+    """Return the outcome of a command if this message is its dead letter, and otherwise None."""
     letter = read_trusted(message, RecordRefused)
-    if letter is not None and letter.key == event_id[:100] and letter.position.startswith(f"{CONTROL}/"):
+    # A dead letter's key is the refused event's id, cut to 100 characters.
+    if letter is not None and letter.key == command_id[:100] and letter.position.startswith(f"{CONTROL}/"):
         return CommandOutcome(refused=letter.reason)
     return None

@@ -182,7 +182,7 @@ def _by_time(messages: Iterable[Message]) -> Iterable[Message]:
 
 
 def _reader(kafka: Kafka) -> Reader:
-    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True, follows=True)
+    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True, reads_added_partitions=True)
 
 
 class KafkaFollower(TimelineFollower):

@@ -1,4 +1,4 @@
-"""Records that have not been decoded in full: inputs, the dead letters of refused ones, and the heads of entries."""
+"""Records that are not decoded in full: inputs, the dead letters of refused ones, and the heads of journal records."""
 
 from contextlib import suppress
 
@@ -32,12 +32,18 @@ class RawRecord(msgspec.Struct, gc=False):
 
 
 def local_record(topic: str, event: Event, partition: int, now: int) -> RawRecord:
-    """Return the record of an input that comes from this process, without its topic. `now` is the time in ns."""
+    """Return the input record of an event that this process has produced, and so has not read from `topic`.
+
+    It has no real offset, so `now`, the time in ns, stands for one.
+    """
     return RawRecord(topic, partition, now, now // NS_PER_MS, encode(event))
 
 
 def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused:
-    """Return the dead letter of a record. The same record and reason give the same letter, except for its time."""
+    """Return the dead letter of a refused input record.
+
+    The same record and reason give the same letter, except for its time, so a repeat after a restart is recognized.
+    """
     return RecordRefused(
         id=derived_id(record.place, reason, 0),
         key=key[:100] or record.topic,
@@ -58,15 +64,18 @@ class EntryHead(msgspec.Struct, gc=False):
     seq: int
     observed_at: int
     checksum: int = 0
-    """Of an executor's record, if `read_recalled` has read it."""
+    """The checksum of a fill or another executor's event, if `read_recalled` has decoded it; otherwise 0."""
 
 
 read_head = msgspec.json.Decoder(EntryHead).decode
-_EXECUTOR_TYPES = frozenset(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS)
+_EXECUTOR_TYPES = frozenset(event_type.__name__ for event_type, topic in TOPIC_OF.items() if topic == FILLS)
 
 
 def read_recalled(line: bytes) -> EntryHead:
-    """Decode the head of a journal record, with the checksum that tells a repeated fill from another under its id."""
+    """Decode the head of a journal record. For an executor's event, such as a fill, also compute its checksum.
+
+    The checksum tells a repeated fill from a different one under the same id.
+    """
     head = read_head(line)
     if head.type in _EXECUTOR_TYPES:
         with suppress(*UNREADABLE):  # a newer version may have written it

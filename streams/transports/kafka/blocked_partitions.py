@@ -31,8 +31,8 @@ CONFIRM_S = 1.0
 The producer chooses that timestamp, so it may be wrong.
 """
 TIMEOUT_S = 2.0
-MAX_NAMED = 3
-COMMANDS = (CONTROL, 0)
+MAX_NAMED_PARTITIONS = 3
+COMMANDS_PARTITION = (CONTROL, 0)
 log = getLogger("quorum.transactions")
 
 
@@ -51,18 +51,22 @@ class Blocked(NamedTuple):
         """Return whether this blocked partition may hold back a book's records. Inputs can be in any partition."""
         if self.topic in BY_BOOK:
             return self.partition == partition_of(book)
-        return not (self.topic == PAPER_FILLS and has_accounts)
+        return not (self.topic == PAPER_FILLS and has_accounts)  # a book with real accounts has no paper fills
 
 
 def about_blocked(blocked: Sequence[Blocked]) -> str:
-    """Return the sentence that names these partitions and the remedy; empty if there are none."""
+    """Return the message that names partitions which an open transaction blocks, and the remedy; empty if none."""
     if not blocked:
         return ""
-    more = f" and {len(blocked) - MAX_NAMED} more" if len(blocked) > MAX_NAMED else ""
-    kill = ", not even the kill switch" if any((x.topic, x.partition) == COMMANDS for x in blocked) else ""
+    names = ", ".join(map(str, blocked[:MAX_NAMED_PARTITIONS]))
+    unnamed_count = len(blocked) - MAX_NAMED_PARTITIONS
+    and_more = f" and {unnamed_count} more" if unnamed_count > 0 else ""
+
+    blocks_commands = any((blockage.topic, blockage.partition) == COMMANDS_PARTITION for blockage in blocked)
+    kill_warning = ", not even the kill switch" if blocks_commands else ""
     return (
-        f"an open transaction blocks {', '.join(map(str, blocked[:MAX_NAMED]))}{more}, so no later record there is"
-        f" read{kill}; restart its producer with the same transactional id, or abort it"
+        f"an open transaction blocks {names}{and_more}, so no later record there is"
+        f" read{kill_warning}; restart its producer with the same transactional id, or abort it"
         " (docs/runbook.md#blocked-partition)"
     )
 
@@ -72,9 +76,13 @@ def why_commands_wait(kafka: Kafka) -> str:
 
     A transaction of any age counts. Raises KafkaError.
     """
-    _, written = bounds_of(kafka, [COMMANDS], level=IsolationLevel.READ_UNCOMMITTED)[COMMANDS]
-    _, stable = bounds_of(kafka, [COMMANDS])[COMMANDS]
-    return about_blocked([Blocked(kafka.namespace, *COMMANDS, stable)]) if stable < written else ""
+    _, written_end = bounds_of(kafka, [COMMANDS_PARTITION], level=IsolationLevel.READ_UNCOMMITTED)[COMMANDS_PARTITION]
+    _, readable_end = bounds_of(kafka, [COMMANDS_PARTITION])[COMMANDS_PARTITION]
+    return (
+        about_blocked([Blocked(kafka.namespace, *COMMANDS_PARTITION, readable_end)])
+        if readable_end < written_end
+        else ""
+    )
 
 
 class TransactionWatch:
@@ -84,62 +92,102 @@ class TransactionWatch:
         self._kafka = kafka
         self._topics = sorted(set(topics))
         self._open_since: dict[Blocked, float] = {}
+        """The monotonic time at which each open transaction was first observed."""
         self._blocked: list[Blocked] = []
-        self._due_at = 0.0
+        self._next_check_at = 0.0
 
     def blocked(self) -> list[Blocked]:
         """Return the blocked partitions. Kafka is asked every `EVERY_S`; where it does not answer, nothing changes."""
-        if time.monotonic() >= self._due_at:
-            self._due_at = time.monotonic() + EVERY_S
-            self._blocked = self._find(Cluster(self._kafka))
+        if time.monotonic() >= self._next_check_at:
+            self._next_check_at = time.monotonic() + EVERY_S
+            self._blocked = self._find_blocked(Cluster(self._kafka))
         return self._blocked
 
     def report(self) -> str:
-        """Log changes, update the metric, and return why a worker that reads these topics is not ready."""
-        before = self._blocked
-        blocked = self.blocked()
-        for each in (each for each in before if each not in blocked):
-            log.info("a partition is no longer blocked", extra={"topic": each.topic, "partition": each.partition})
-            BLOCKED.labels(each.topic, str(each.partition)).set(0)
-        for each in (each for each in blocked if each not in before):
-            log.error("a partition is blocked", extra={"error": about_blocked([each])})
-            BLOCKED.labels(each.topic, str(each.partition)).set(1)
-        return about_blocked(blocked)
+        """Log each partition that has become blocked or free, and update its metric.
 
-    def _find(self, cluster: Cluster) -> list[Blocked]:
-        places: list[PartitionId] = []
-        for topic, answer in cluster.describe(self._topics, TIMEOUT_S).items():
+        Return why a worker that reads these topics is not ready; empty if no partition is blocked.
+        """
+        blocked_before = self._blocked
+        blocked_now = self.blocked()
+        for freed in blocked_before:
+            if freed not in blocked_now:
+                log.info("a partition is no longer blocked", extra={"topic": freed.topic, "partition": freed.partition})
+                BLOCKED.labels(freed.topic, str(freed.partition)).set(0)
+        for blockage in blocked_now:
+            if blockage not in blocked_before:
+                log.error("a partition is blocked", extra={"error": about_blocked([blockage])})
+                BLOCKED.labels(blockage.topic, str(blockage.partition)).set(1)
+        return about_blocked(blocked_now)
+
+    def _find_blocked(self, cluster: Cluster) -> list[Blocked]:
+        """Return the partitions in which a transaction has been open for `BLOCKED_S`, and remember the younger ones."""
+        partition_ids: list[PartitionId] = []
+        for topic, description in cluster.describe(self._topics, TIMEOUT_S).items():
             with suppress(KafkaException):  # the topic's readers report that
-                places += [(topic, n) for n in range(len(answer.result().partitions))]
-        written = self._offsets(cluster, places, IsolationLevel.READ_UNCOMMITTED)
-        stable = self._offsets(cluster, written, IsolationLevel.READ_COMMITTED)
+                partition_ids += [(topic, partition) for partition in range(len(description.result().partitions))]
+
+        # Committed records are readable only up to the first record of an open transaction.
+        written_ends = self._fetch_offsets(cluster, partition_ids, IsolationLevel.READ_UNCOMMITTED)
+        readable_ends = self._fetch_offsets(cluster, written_ends, IsolationLevel.READ_COMMITTED)
         now = time.monotonic()
-        found = [Blocked(self._kafka.namespace, *place, at) for place, at in stable.items() if at < written[place]]
-        found += [each for each in self._blocked if (each.topic, each.partition) not in stable]
-        self._open_since = {each: self._open_since.get(each, now) for each in found}
-        known = [each for each, since in self._open_since.items() if each in self._blocked or now - since >= BLOCKED_S]
-        return sorted(known + self._old_by_timestamp(cluster, [each for each in found if each not in known]))
+        suspects = [
+            Blocked(self._kafka.namespace, *partition_id, readable_end)
+            for partition_id, readable_end in readable_ends.items()
+            if readable_end < written_ends[partition_id]
+        ]
 
-    def _old_by_timestamp(self, cluster: Cluster, found: Sequence[Blocked]) -> list[Blocked]:
-        """Return those that began long ago, so that a single `quorum status` need not watch them for `BLOCKED_S`."""
-        by_partition = {(each.topic, each.partition): each for each in found}
+        # A blocked partition that did not answer stays blocked.
+        suspects += [earlier for earlier in self._blocked if (earlier.topic, earlier.partition) not in readable_ends]
+        self._open_since = {suspect: self._open_since.get(suspect, now) for suspect in suspects}
+
+        # Every transaction is open for a moment, so only an old one counts.
+        confirmed = [
+            suspect
+            for suspect, open_since in self._open_since.items()
+            if suspect in self._blocked or now - open_since >= BLOCKED_S
+        ]
+        unconfirmed = [suspect for suspect in suspects if suspect not in confirmed]
+        return sorted(confirmed + self._old_by_timestamp(cluster, unconfirmed))
+
+    def _old_by_timestamp(self, cluster: Cluster, suspects: Sequence[Blocked]) -> list[Blocked]:
+        """Return the suspects whose open transaction began over `BLOCKED_S` ago, by its first record's timestamp.
+
+        So a single `quorum status` need not watch them for that long.
+        """
+        suspect_in = {(suspect.topic, suspect.partition): suspect for suspect in suspects}
         since_ms = time.time_ns() // NS_PER_MS - BLOCKED_S * 1_000
-        recent = self._offsets(cluster, by_partition, IsolationLevel.READ_UNCOMMITTED, since_ms)
-        old = [place for place, at in recent.items() if not 0 <= at <= by_partition[place].offset]
-        if old:
-            time.sleep(CONFIRM_S)
-        stable = self._offsets(cluster, old, IsolationLevel.READ_COMMITTED)
-        return [by_partition[place] for place, at in stable.items() if at == by_partition[place].offset]
+        first_recent_offsets = self._fetch_offsets(cluster, suspect_in, IsolationLevel.READ_UNCOMMITTED, since_ms)
 
-    def _offsets(
-        self, cluster: Cluster, places: Iterable[PartitionId], level: IsolationLevel, since_ms: int = 0
+        # A transaction is old if no record is recent (-1), or if the first recent one comes after the transaction's.
+        old_partitions = [
+            partition_id
+            for partition_id, first_recent in first_recent_offsets.items()
+            if first_recent < 0 or first_recent > suspect_in[partition_id].offset
+        ]
+
+        # The producer chooses the timestamp, so it may be wrong. The transaction must also stay open for a while.
+        if old_partitions:
+            time.sleep(CONFIRM_S)
+        readable_ends = self._fetch_offsets(cluster, old_partitions, IsolationLevel.READ_COMMITTED)
+        return [
+            suspect_in[partition_id]
+            for partition_id, readable_end in readable_ends.items()
+            if readable_end == suspect_in[partition_id].offset
+        ]
+
+    def _fetch_offsets(
+        self, cluster: Cluster, partition_ids: Iterable[PartitionId], level: IsolationLevel, since_ms: int = 0
     ) -> dict[PartitionId, int]:
-        """Return the end of each partition that answers; or its first offset since a time, -1 if there is none."""
+        """Return the end offset of each partition, leaving out those that do not answer.
+
+        With `since_ms`, return instead its first offset written since that time, or -1 if there is none.
+        """
         spec = OffsetSpec.for_timestamp(since_ms) if since_ms else OffsetSpec.latest()  # type: ignore[no-untyped-call]
-        specs = {TopicPartition(self._kafka.name(topic), n): spec for topic, n in places}
+        specs = {TopicPartition(self._kafka.name(topic), partition): spec for topic, partition in partition_ids}
         answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=TIMEOUT_S) if specs else {}
         offsets = {}
-        for at, answer in answers.items():
+        for query, answer in answers.items():
             with suppress(KafkaException):
-                offsets[at.topic.removeprefix(self._kafka.namespace), at.partition] = listed_offset(answer)
+                offsets[query.topic.removeprefix(self._kafka.namespace), query.partition] = listed_offset(answer)
         return offsets

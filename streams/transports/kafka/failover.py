@@ -1,6 +1,6 @@
 """Repeats a request while another broker takes over.
 
-librdkafka moves fetches, writes and transactions to a new leader by itself. A question, such as where a partition ends,
+librdkafka moves fetches, writes and transactions to a new leader by itself. A request, such as where a partition ends,
 goes to the broker that the client last knew, and fails or waits there. The cluster also keeps naming a dead broker
 until its session has expired, which takes nine seconds by default.
 """
@@ -21,7 +21,7 @@ STALE_S = 5.0
 ATTEMPT_S = 2.0
 """Seconds after which a request is first repeated. Later attempts get longer, in case the broker is only slow."""
 PAUSE_S = 0.1
-_PASSING = frozenset(
+_TEMPORARY_ERRORS = frozenset(
     """
     LEADER_NOT_AVAILABLE NOT_LEADER_FOR_PARTITION FENCED_LEADER_EPOCH UNKNOWN_LEADER_EPOCH OFFSET_NOT_AVAILABLE
     REPLICA_NOT_AVAILABLE BROKER_NOT_AVAILABLE KAFKA_STORAGE_ERROR NOT_CONTROLLER REQUEST_TIMED_OUT NETWORK_EXCEPTION
@@ -30,7 +30,7 @@ _PASSING = frozenset(
     """.split()
 )
 """Errors while a partition, a group or the cluster gets a leader."""
-_UNKNOWN = frozenset({"UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC", "_UNKNOWN_PARTITION", "_NOENT"})
+_UNKNOWN_TOPIC_ERRORS = frozenset({"UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC", "_UNKNOWN_PARTITION", "_NOENT"})
 """Errors for a topic that does not exist, or that one broker has not heard of yet."""
 
 
@@ -50,37 +50,47 @@ def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
 
     Unchecked, a failed partition would look like one without an offset.
     """
-    for each in answers:
-        if each.error is not None:
-            raise KafkaException(each.error)
+    for answer in answers:
+        if answer.error is not None:
+            raise KafkaException(answer.error)
     return answers
 
 
-def persist[T](request: Callable[[float], T], refresh: Callable[[float], int], timeout_s: float, *also: str) -> T:
+def persist[T](
+    request: Callable[[float], T], refresh_leaders: Callable[[float], int], timeout_s: float, *retried_errors: str
+) -> T:
     """Call `request`, retrying while another broker takes over, and return its result. It must be safe to repeat.
 
-    `refresh` makes the client look for the leaders again, and returns the number of brokers. Both functions take a
-    timeout in seconds. If there are several brokers, `timeout_s` grows to `FAILOVER_S`, and a topic counts as unknown
-    only after `STALE_S`. `also` names further Kafka errors to retry. Raises the last KafkaException.
+    `refresh_leaders` makes the client look for the leaders again, and returns the number of brokers. Both functions
+    take a timeout in seconds. `retried_errors` names further Kafka errors to retry. Raises the last KafkaException.
     """
-    began = time.monotonic()
-    brokers = 0
-    wait_s = min(ATTEMPT_S, timeout_s)
+    began_at = time.monotonic()
+    broker_count = 0  # unknown until a refresh succeeds
+    attempt_timeout_s = min(ATTEMPT_S, timeout_s)
     while True:
         try:
-            return request(wait_s)
+            return request(attempt_timeout_s)
         except KafkaException as error:
-            name = error.args[0].name()
-            is_temporary = name in _PASSING or name in also
-            if not is_temporary and name not in _UNKNOWN:
+            error_name = error.args[0].name()
+            is_temporary = error_name in _TEMPORARY_ERRORS or error_name in retried_errors
+            if not is_temporary and error_name not in _UNKNOWN_TOPIC_ERRORS:
                 raise
-            if brokers > 1 or time.monotonic() - began < timeout_s:
+
+            if broker_count > 1 or time.monotonic() - began_at < timeout_s:
                 with suppress(KafkaException):
-                    brokers = max(brokers, refresh(wait_s))
-            alone_s, replicated_s = (timeout_s, max(timeout_s, FAILOVER_S)) if is_temporary else (0.0, STALE_S)
-            waited_s = time.monotonic() - began
-            left_s = (replicated_s if brokers > 1 else alone_s) - waited_s
-            if left_s < PAUSE_S:
+                    broker_count = max(broker_count, refresh_leaders(attempt_timeout_s))
+
+            # Several brokers need time to replace a leader, and one of them may not have heard of a new topic yet.
+            if broker_count > 1:
+                total_timeout_s = max(timeout_s, FAILOVER_S) if is_temporary else STALE_S
+            else:
+                total_timeout_s = timeout_s if is_temporary else 0.0
+            waited_s = time.monotonic() - began_at
+            remaining_s = total_timeout_s - waited_s
+            if remaining_s < PAUSE_S:
                 raise
-        wait_s = left_s if brokers == 1 else min(left_s, max(ATTEMPT_S, waited_s / 4))
+
+        # Nobody can take over from a single broker, so it gets all remaining time. Otherwise attempts grow slowly, in
+        # case the broker is only slow.
+        attempt_timeout_s = remaining_s if broker_count == 1 else min(remaining_s, max(ATTEMPT_S, waited_s / 4))
         time.sleep(PAUSE_S)

@@ -34,72 +34,81 @@ log = getLogger("quorum.lag")
 
 def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEOUT_S) -> list[PartitionId]:
     """Return every partition of some topics that may have records, including added ones. Raises KafkaError."""
-    counts = {topic: PARTITIONS_OF[topic] for topic in topics}
-    if asked := [topic for topic in counts if topic in FOLLOWED]:
+    partition_counts = {topic: PARTITIONS_OF[topic] for topic in topics}
+
+    # Only the cluster knows how many partitions an operator has added. Other topics never use added ones.
+    growable_topics = [topic for topic in partition_counts if topic in FOLLOWED]
+    if growable_topics:
         cluster = Cluster(kafka)
 
-        def count(wait_s: float) -> dict[str, int]:
-            return {topic: len(each.result().partitions) for topic, each in cluster.describe(asked, wait_s).items()}
+        def count_partitions(wait_s: float) -> dict[str, int]:
+            descriptions = cluster.describe(growable_topics, wait_s)
+            return {topic: len(description.result().partitions) for topic, description in descriptions.items()}
 
         try:
-            counts |= cluster.ask(count, timeout_s)
+            partition_counts |= cluster.ask(count_partitions, timeout_s)
         except KafkaException as error:
-            raise KafkaError(_why_no_offsets(kafka, cluster, set(map(kafka.name, counts)), error)) from None
-    return [(topic, n) for topic, number in counts.items() for n in range(number)]
+            full_names = set(map(kafka.name, partition_counts))
+            raise KafkaError(_why_no_offsets(kafka, cluster, full_names, error)) from None
+
+    return [(topic, partition) for topic, count in partition_counts.items() for partition in range(count)]
 
 
 def bounds_of(
     kafka: Kafka,
-    places: Iterable[PartitionId],
+    partition_ids: Iterable[PartitionId],
     timeout_s: float = TIMEOUT_S,
     level: IsolationLevel = IsolationLevel.READ_COMMITTED,
     *,
     reached: Mapping[PartitionId, int] | None = None,
 ) -> dict[PartitionId, tuple[int, int]]:
-    """Return the first available offset and the next one to be written, by (topic, partition). Raises KafkaError.
+    """Return each partition's first available offset and the next one to be written. Raises KafkaError.
 
     Pass the offsets that partitions have `reached` before, if an earlier end would mean that records are lost. Such an
-    end is verified, because a leader that was replaced answers from its own log until it hears of that.
+    end is asked for again, because a leader that was replaced answers from its stale log until it hears of that.
     """
-    requested = {(topic, n): TopicPartition(kafka.name(topic), n) for topic, n in places}
+    queries = {(topic, partition): TopicPartition(kafka.name(topic), partition) for topic, partition in partition_ids}
     cluster = Cluster(kafka)
 
-    def ends(spec: OffsetSpec, wait_s: float) -> dict[TopicPartition, int]:
-        specs = dict.fromkeys(requested.values(), spec)
+    def fetch_offsets(spec: OffsetSpec, wait_s: float) -> dict[TopicPartition, int]:
+        specs = dict.fromkeys(queries.values(), spec)
         answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=wait_s)
-        return {at: listed_offset(answer) for at, answer in answers.items()}
+        return {query: listed_offset(answer) for query, answer in answers.items()}
 
-    def both(wait_s: float) -> dict[PartitionId, tuple[int, int]]:
-        low = ends(OffsetSpec.earliest(), wait_s)  # type: ignore[no-untyped-call]
-        high = ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
-        return {place: (low[at], high[at]) for place, at in requested.items()}
+    def fetch_bounds(wait_s: float) -> dict[PartitionId, tuple[int, int]]:
+        starts = fetch_offsets(OffsetSpec.earliest(), wait_s)  # type: ignore[no-untyped-call]
+        ends = fetch_offsets(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
+        return {partition_id: (starts[query], ends[query]) for partition_id, query in queries.items()}
 
-    def is_whole(found: Mapping[PartitionId, tuple[int, int]]) -> bool:
-        return not reached or all(high >= reached.get(place, 0) for place, (_, high) in found.items())
+    def has_lost_nothing(bounds: Mapping[PartitionId, tuple[int, int]]) -> bool:
+        return not reached or all(end >= reached.get(partition_id, 0) for partition_id, (_, end) in bounds.items())
 
     try:
-        return cluster.verified(lambda: cluster.ask(both, timeout_s), is_whole)
+        return cluster.verified(lambda: cluster.ask(fetch_bounds, timeout_s), has_lost_nothing)
     except KafkaException as error:
-        topics = {at.topic for at in requested.values()}
+        topics = {query.topic for query in queries.values()}
         raise KafkaError(_why_no_offsets(kafka, cluster, topics, error)) from None
 
 
 def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> str:
-    """Return the error message for a cluster that returns no offsets."""
-    where = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
-    refused = cluster.refused(topics)
-    if hidden := [Right.to_read(name) for name, code in refused.items() if code == HIDDEN]:
-        return denied(kafka, hidden)
-    if absent := [name for name, code in refused.items() if code == ABSENT]:
-        return no_topic(kafka, absent)
+    """Return why a request for the offsets of `topics` failed: a missing right or topic, the login, or no answer."""
+    address = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
+    error_codes = cluster.refused(topics)
+    if missing_rights := [Right.to_read(name) for name, code in error_codes.items() if code == HIDDEN]:
+        return denied(kafka, missing_rights)
+    if absent_topics := [name for name, code in error_codes.items() if code == ABSENT]:
+        return no_topic(kafka, absent_topics)
     return cluster.refusal() or (
-        f"Kafka at {where} does not answer ({error.args[0].str()}); check that the broker runs, and that "
+        f"Kafka at {address} does not answer ({error.args[0].str()}); check that the broker runs, and that "
         "QUORUM_KAFKA_SECURITY matches"
     )
 
 
 def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:
-    """Return why topics cannot be used; empty if they answer. Kafka's clients report nothing for 30 s."""
+    """Return why topics cannot be used, or an empty string if they answer.
+
+    This tells within seconds what a consumer or a producer would not report for 30 s.
+    """
     try:
         bounds_of(kafka, [(topic, 0) for topic in topics], EVERY_S)
     except KafkaError as error:
@@ -124,15 +133,16 @@ class JournalLag(WorkerService):
         desk has stalled.
         """
         self._kafka = kafka
-        self._running = running
-        self._offsets = offsets
+        self._running_books = running
+        self._next_offsets = offsets
         self._on_stall = on_stall
         self._lags: dict[int, int] | None = None
-        self._behind: dict[int, int | None] = {}
+        """The lag of each assigned partition, in offsets; None while Kafka does not answer."""
+        self._lagging_offsets: dict[int, int | None] = {}
         """Next offset of each partition that is behind."""
-        self._behind_since = 0.0
-        """Since when these have been the same."""
-        self._exported: dict[int, set[str]] = {}
+        self._no_progress_since = 0.0
+        """The monotonic time at which `_lagging_offsets` last changed."""
+        self._exported_books: dict[int, set[str]] = {}
         """Books whose gauges this worker exports, by partition."""
 
     def turns(self) -> Turns:
@@ -146,42 +156,53 @@ class JournalLag(WorkerService):
             yield EVERY_S
 
     def measure(self) -> None:
-        """Update the lag gauges and remove those of books and partitions that have left. Raises KafkaError."""
-        offsets = self._offsets()
-        books: dict[int, set[str]] = {n: set() for n in offsets}
-        for book in self._running():
-            books.get(partition_of(book.name), set()).add(book.name)
-        for n, names in self._exported.items():
-            if removed := names - books.get(n, set()):
-                DeskMeter(n).forget(removed)
-        self._exported = books
+        """Measure the lag of this worker's journal partitions, update its gauges, and report a stall.
+
+        Raises KafkaError.
+        """
+        next_offsets = self._next_offsets()
+        books_by_partition: dict[int, set[str]] = {partition: set() for partition in next_offsets}
+        for book in self._running_books():
+            partition = partition_of(book.name)
+            if partition in books_by_partition:
+                books_by_partition[partition].add(book.name)
+
+        # The gauges of a book that has retired or moved to another worker would keep their last values for ever.
+        for partition, exported_books in self._exported_books.items():
+            if departed_books := exported_books - books_by_partition.get(partition, set()):
+                DeskMeter(partition).forget(departed_books)
+        self._exported_books = books_by_partition
+
         # A partition without a running book gets no more records. After a restart its desk receives none, so its offset
         # remains unknown and nothing may wait for it.
-        active = [n for n in offsets if books[n]]
-        lags = dict.fromkeys(offsets, 0)
-        bounds = bounds_of(self._kafka, [(JOURNAL, n) for n in active]) if active else {}
-        for n in active:
-            low, high = bounds[JOURNAL, n]
-            at = offsets[n]
-            lags[n] = max(0, high - (low if at is None else at))
-            DeskMeter(n).lag(lags[n])
+        active = [partition for partition in next_offsets if books_by_partition[partition]]
+        bounds = bounds_of(self._kafka, [(JOURNAL, partition) for partition in active]) if active else {}
+
+        lags = dict.fromkeys(next_offsets, 0)
+        for partition in active:
+            start, end = bounds[JOURNAL, partition]
+            next_offset = next_offsets[partition]
+            lags[partition] = max(0, end - (start if next_offset is None else next_offset))
+            DeskMeter(partition).lag(lags[partition])
         self._lags = lags
-        self._find_stalled(offsets, lags)
+        self._report_stall(next_offsets, lags)
 
-    def _find_stalled(self, offsets: Mapping[int, int | None], lags: Mapping[int, int]) -> None:
-        """Report a desk that is behind and has made no progress on any partition that is.
+    def _report_stall(self, next_offsets: Mapping[int, int | None], lags: Mapping[int, int]) -> None:
+        """Call `on_stall` if the desk is behind, and none of its lagging partitions has advanced for `STALLED_S`.
 
-        A partition may wait for long while the desk works off the backlog of another.
+        Progress on any of them counts, because one partition may wait long while the desk works off another's backlog.
         """
-        behind = {n: offsets[n] for n, lag in lags.items() if lag > CAUGHT_UP_OFFSETS}
+        lagging_offsets = {
+            partition: next_offsets[partition] for partition, lag in lags.items() if lag > CAUGHT_UP_OFFSETS
+        }
         now = time.monotonic()
-        if not behind or behind != self._behind:
-            self._behind = behind
-            self._behind_since = now
-        elif now - self._behind_since > STALLED_S:
-            self._behind = {}
-            partitions = ", ".join(map(str, sorted(behind)))
-            self._on_stall(f"no progress on journal partition {partitions} for {now - self._behind_since:.0f} s")
+        if not lagging_offsets or lagging_offsets != self._lagging_offsets:
+            self._lagging_offsets = lagging_offsets
+            self._no_progress_since = now
+        elif now - self._no_progress_since > STALLED_S:
+            self._lagging_offsets = {}  # so the next report takes another `STALLED_S`
+            partitions = ", ".join(map(str, sorted(lagging_offsets)))
+            self._on_stall(f"no progress on journal partition {partitions} for {now - self._no_progress_since:.0f} s")
 
     def reason(self) -> str:
         """Return why the desks are not ready; empty if they have caught up with all partitions."""
@@ -189,5 +210,7 @@ class JournalLag(WorkerService):
             return "the journal's end offsets are unknown"
         if not self._lags:
             return "no journal partition is assigned"
-        behind = {n: lag for n, lag in self._lags.items() if lag > CAUGHT_UP_OFFSETS}
-        return "; ".join(f"journal partition {n} is {lag:,} offsets behind" for n, lag in sorted(behind.items()))
+        large_lags = {partition: lag for partition, lag in self._lags.items() if lag > CAUGHT_UP_OFFSETS}
+        return "; ".join(
+            f"journal partition {partition} is {lag:,} offsets behind" for partition, lag in sorted(large_lags.items())
+        )

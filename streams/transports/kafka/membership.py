@@ -1,8 +1,8 @@
 """Divides work among workers by the partitions of a topic, with a consumer group.
 
-The group's consumer reads no records; it only receives the assignment. Each assigned partition has its own part, which
-runs in a thread as long as this worker has the partition. A part that fails is restarted after a pause, from the state
-on Kafka.
+The group's consumer reads no records; it only receives the assignment. Each assigned partition has a service, which
+runs in a thread as long as this worker has the partition. A service that fails is restarted after a pause, from the
+state on Kafka.
 """
 
 import threading
@@ -32,7 +32,7 @@ class Membership(WorkerService):
         kafka: Kafka,
         group: str,
         topic: str,
-        make: Callable[[int], WorkerService],
+        make_service: Callable[[int], WorkerService],
         *,
         health: Health,
         worker: str = "",
@@ -40,22 +40,22 @@ class Membership(WorkerService):
     ) -> None:
         """Create the membership; `run` joins the group.
 
-        `make` returns a partition's part, which starts as soon as `is_needed` is true of the partition. With a fixed
-        `worker` name, this worker keeps its partitions across a restart.
+        `make_service` returns a partition's service, which starts as soon as `is_needed` is true of the partition.
+        With a fixed `worker` name, this worker keeps its partitions across a restart.
         """
         self._kafka = kafka
         self._group = group
         self._topic = topic
-        self._make = make
-        self._worker = worker
+        self._make_service = make_service
+        self._worker_name = worker
         self._health = health
         self._is_needed = is_needed
         self._threads = Threads()
-        self._unstarted: set[int] = set()
+        self._waiting_partitions: set[int] = set()
 
     def turns(self) -> Turns:
-        """Join the consumer group, and run one worker part per assigned partition. End them all before leaving."""
-        consumer = Reader(self._kafka, group=self._group, member=self._worker, reset="latest").client
+        """Join the consumer group, and run one service per assigned partition. End them all before leaving."""
+        consumer = Reader(self._kafka, group=self._group, member=self._worker_name, reset="latest").client
         topics = [self._kafka.name(self._topic)]
         consumer.subscribe(topics, on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)
         with closing(consumer), self._threads:
@@ -66,30 +66,38 @@ class Membership(WorkerService):
                 # `fatal()` returns False for a fatal error that arrives as a message; only the code reveals it.
                 if error is not None and (error.fatal() or error.code() in _FATAL_ERRORS):
                     raise KafkaException(error)
-                self._start_needed()
+                self._start_needed_services()
 
-    def _start_needed(self) -> None:
-        for n in sorted(filter(self._is_needed, self._unstarted)):
-            self._unstarted.remove(n)
-            self._threads.start(f"{self._group}-{n}", partial(self._supervise, n))
+    def _start_needed_services(self) -> None:
+        """Start the service of each assigned partition that has none yet and needs one now."""
+        for partition in sorted(filter(self._is_needed, self._waiting_partitions)):
+            self._waiting_partitions.remove(partition)
+            self._threads.start(f"{self._group}-{partition}", partial(self._supervise, partition))
 
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        """Accept partitions from the group, and start their services."""
         consumer.incremental_assign(list(partitions))
-        consumer.pause(list(partitions))
-        self._unstarted.update(self._used(partitions))
-        self._start_needed()
+        consumer.pause(list(partitions))  # the services read for themselves
+        self._waiting_partitions.update(self._partitions_with_work(partitions))
+        self._start_needed_services()
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
-        self._unstarted.difference_update(self._used(partitions))
-        self._threads.stop(*(f"{self._group}-{n}" for n in self._used(partitions)))
+        """Stop the services of partitions before the group gives those to another worker."""
+        self._waiting_partitions.difference_update(self._partitions_with_work(partitions))
+        self._threads.stop(*(f"{self._group}-{partition}" for partition in self._partitions_with_work(partitions)))
         consumer.incremental_unassign(list(partitions))
 
-    def _used(self, partitions: Sequence[TopicPartition]) -> list[int]:
-        """Return the partitions that stand for work. Added ones do not: a second alerter would fence the first."""
-        return [each.partition for each in partitions if each.partition < PARTITIONS_OF[self._topic]]
+    def _partitions_with_work(self, partitions: Sequence[TopicPartition]) -> list[int]:
+        """Return the numbers of those partitions that the topic was created with.
+
+        A partition that was added later gets no service: a second alerter, for example, would fence the first.
+        """
+        return [assigned.partition for assigned in partitions if assigned.partition < PARTITIONS_OF[self._topic]]
 
     def _supervise(self, partition: int, stop: threading.Event) -> None:
-        """Run a partition's part until `stop` is set."""
+        """Run a partition's service, and restart it after a failure, until `stop` is set."""
         name = f"{self._group}-{partition}"
-        supervise(partial(explain_failure, self._kafka), self._health, name, partial(self._make, partition), stop)
+        supervise(
+            partial(explain_failure, self._kafka), self._health, name, partial(self._make_service, partition), stop
+        )
         self._health.gone(name)

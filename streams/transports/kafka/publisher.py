@@ -22,16 +22,18 @@ from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import BY_BOOK, PARTITIONS_OF, SPREAD
 
 CONFIRM_S = 30.0
-DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
+_NOT_AUTHORIZED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
 """Errors for a missing right to write. The second occurs if a user may write to no topic and so gets no producer id."""
 LINGER_MS = 1
 """Milliseconds for which the producer waits to batch events into one request. `confirm` does not wait for it."""
 Header = tuple[str, str | bytes | None]
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""
-SHARED = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
-"""Topics that a less trusted role writes too. Whoever may write to a partition can fence any producer id there, by
-sending a batch under that id with a higher epoch. So these topics are written without one."""
+_SHARED_TOPICS = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
+"""Topics that a less trusted role writes too, and that are therefore written without a producer id.
+
+Whoever may write to a partition can fence any producer id there, by sending a batch under that id with a higher epoch.
+"""
 
 
 def produce(
@@ -47,16 +49,18 @@ def produce(
 
 
 def _partition_for(event: Event, topic: str) -> int:
-    """Return an event's partition. Where order matters, it stays the same when partitions are added."""
+    """Return an event's partition of `topic`. Where order matters, it stays the same when partitions are added."""
     if topic in SPREAD:
         return ANY_PARTITION
-    return partition_of(event.book) if event.book and topic in BY_BOOK else crc32(key_of(event)) % PARTITIONS_OF[topic]
+    if event.book and topic in BY_BOOK:
+        return partition_of(event.book)
+    return crc32(key_of(event)) % PARTITIONS_OF[topic]
 
 
 class KafkaPublisher:
     """Publishes events to their Kafka topics, in order and without duplicates during its lifetime.
 
-    Alerts and dead letters (the `SHARED` topics) may be duplicated, because they are written without idempotence.
+    Alerts and dead letters (`_SHARED_TOPICS`) may be duplicated, because they are written without idempotence.
     """
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
@@ -64,12 +68,13 @@ class KafkaPublisher:
         self._kafka = kafka
         self._clock = clock
         self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
-        """The idempotent one, and one without an id once a `SHARED` topic needs it."""
+        """The idempotent producer, and a second one without a producer id once a `_SHARED_TOPICS` topic needs it."""
         self._failure: object = None
         self._undelivered: Message | None = None
-        self._topic = ""
+        self._last_topic = ""
         """Topic of the last event, by its name on the cluster."""
         self.sent = 0
+        """Number of events queued so far."""
 
     def send(self, event: Event, *headers: Header, is_watched: bool = True) -> None:
         """Queue an event for its topic. Events of a book go to that book's partition.
@@ -78,14 +83,16 @@ class KafkaPublisher:
         delivery report, so its failure raises nothing. That is faster: the client gives up the interpreter lock for
         each report, and a busy worker has to wait to get it back.
         """
-        self._check()
+        self._raise_if_failed()
         topic = topic_for(event)
-        self._topic = self._kafka.name(topic)
+        self._last_topic = self._kafka.name(topic)
         partition = _partition_for(event, topic)
         options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
-        with self._translate_denials():
-            produce(self._producer_for(topic), self._topic, event, partition, *headers, **options)
+        with self._explain_missing_permission():
+            produce(self._producer_for(topic), self._last_topic, event, partition, *headers, **options)
         self.sent += 1
+
+        # Delivery reports pile up in the client until it is polled.
         if self.sent % 1000 == 0:
             self._producers[0].poll(0)
 
@@ -96,11 +103,14 @@ class KafkaPublisher:
         self.confirm()
 
     def _producer_for(self, topic: str) -> Producer:
-        if topic in SHARED and len(self._producers) == 1:
-            self._producers.append(
-                new_client(Producer, self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1})
-            )
-        return self._producers[topic in SHARED]
+        """Return the producer that writes a topic, and create the one for `_SHARED_TOPICS` at its first use."""
+        if topic not in _SHARED_TOPICS:
+            return self._producers[0]
+        if len(self._producers) == 1:
+            # Without idempotence, only one request at a time keeps the events in order.
+            without_idempotence = self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1}
+            self._producers.append(new_client(Producer, without_idempotence))
+        return self._producers[1]
 
     def close(self) -> None:
         """Drop undelivered events and accept no more. Any thread may call this."""
@@ -109,45 +119,47 @@ class KafkaPublisher:
             producer.purge()
 
     def _on_delivery(self, error: Code | None, message: Message) -> None:
+        """Remember a failed delivery, so that the next `send`, `poll` or `confirm` raises."""
         if error is not None:
             self._failure = error
             self._undelivered = message
 
     def poll(self, wait_s: float = 0.0) -> None:
         """Process delivery reports. Raises KafkaError if the broker did not accept an event."""
-        with self._translate_denials():
+        with self._explain_missing_permission():
             self._producers[0].poll(wait_s)
             for producer in self._producers[1:]:
                 producer.poll(0)
-        self._check()
+        self._raise_if_failed()
 
-    def _check(self) -> None:
+    def _raise_if_failed(self) -> None:
+        """Raise KafkaError if a delivery has failed. It names a missing permission or topic if that was the cause."""
         failure = self._failure
         if failure is None:
             return
-        if isinstance(failure, Code) and failure.code() in DENIED and self._undelivered:
+        if isinstance(failure, Code) and failure.code() in _NOT_AUTHORIZED and self._undelivered:
             raise KafkaError(denied(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
         if isinstance(failure, Code) and failure.code() in NO_TOPIC and self._undelivered:
             raise KafkaError(no_topic(self._kafka, [str(self._undelivered.topic())]))
         raise KafkaError(f"the broker did not accept some events: {failure}")
 
     @contextmanager
-    def _translate_denials(self) -> Iterator[None]:
+    def _explain_missing_permission(self) -> Iterator[None]:
         """Replace the client's authorization error with one that names the missing right."""
         try:
             yield
         except (KafkaException, SystemError) as error:
             # If a delivery report follows the client's own error, Python wraps that error in a SystemError.
             cause = error if isinstance(error, KafkaException) else error.__cause__
-            if not isinstance(cause, KafkaException) or cause.args[0].code() not in DENIED:
+            if not isinstance(cause, KafkaException) or cause.args[0].code() not in _NOT_AUTHORIZED:
                 raise
-            raise KafkaError(denied(self._kafka, [Right.to_write(self._topic)])) from None
+            raise KafkaError(denied(self._kafka, [Right.to_write(self._last_topic)])) from None
 
     def confirm(self) -> None:
         """Wait until all events have been delivered. Raises KafkaError if one is not."""
-        with self._translate_denials():
+        with self._explain_missing_permission():
             undelivered = sum(producer.flush(CONFIRM_S) for producer in self._producers)
-        self._check()
+        self._raise_if_failed()
         if undelivered:
             raise UnconfirmedError(
                 f"the broker did not confirm {undelivered} events; check that it runs and has their topics"

@@ -24,11 +24,12 @@ from quorum.streams.transports.kafka.wire import FOLLOWED, PartitionId, Sequence
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
-METADATA_S = 2.0
+"""How long `read_to_end` waits without progress before it gives up on the remaining partitions."""
+METADATA_TIMEOUT_S = 2.0
 GATHER_S = 0.05
 SETTLE_S = 60.0
 """How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
-_NEW_TOPIC = "UNKNOWN_TOPIC_OR_PART"
+_NEW_TOPIC_ERROR = "UNKNOWN_TOPIC_OR_PART"
 MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
 MAX_BLOCK_OFFSETS = 4096
@@ -56,23 +57,26 @@ class Reader:
         member: str | None = None,
         reset: str = "error",
         finds_ends: bool = False,
-        follows: bool = False,
+        reads_added_partitions: bool = False,
         **settings: Any,  # noqa: ANN401 - librdkafka's own values
     ) -> None:
-        """Connect, and read from `starts` on.
+        """Connect a Kafka consumer, and read each partition in `starts` from its offset on.
 
         `member` is the worker's name, possibly empty, for a reader that will subscribe to `group`. `reset` says what
-        happens at an offset that is not there: error, earliest or latest. `finds_ends` keeps `at_end` up to date.
-        A reader that `follows` also reads the partitions that are added to its inputs, from their first record.
+        happens at an offset that does not exist: error, earliest or latest. `finds_ends` keeps `at_end` up to date.
+        With `reads_added_partitions`, partitions that are later added to an input topic are read too, from their
+        first record. `settings` are librdkafka's, with underscores for dots.
         """
         self._kafka = kafka
-        self._follows = follows
+        self._reads_added_partitions = reads_added_partitions
         config = kafka.consumer(group) if member is None else kafka.member(group, member, reset)
         settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
-        self.client = new_client(Consumer, config | {name.replace("_", "."): value for name, value in settings.items()})
-        """For what only one role does, such as pausing partitions or committing offsets."""
+        overrides = {name.replace("_", "."): value for name, value in settings.items()}
+
+        self.client = new_client(Consumer, config | overrides)
+        """The consumer itself, for what only one role does, such as pausing partitions or committing offsets."""
         self.watch = TopicWatch(kafka)
-        """Whoever reads from `client` directly has to call its `check`."""
+        """Detects recreated topics and added partitions. Whoever polls `client` directly has to call its `check`."""
         self.offsets: dict[PartitionId, int] = {}
         """Next offset of each partition. With `finds_ends`, it also passes the transaction markers at the end."""
         self.at_end: set[PartitionId] = set()
@@ -95,7 +99,7 @@ class Reader:
         """Read these partitions too, from these offsets on."""
         self.offsets |= starts
         self.watch.topics.update(topic for topic, _ in starts)
-        self.client.incremental_assign(self._partitions(starts))
+        self.client.incremental_assign(self._to_topic_partitions(starts))
 
     def subscribe(self, topics: Collection[str], **callbacks: Callable[[Consumer, list[TopicPartition]], None]) -> None:
         """Share the partitions of these topics with the group. `callbacks` are the client's, such as `on_assign`."""
@@ -103,15 +107,16 @@ class Reader:
         self.client.subscribe([*map(self._kafka.name, topics)], **callbacks)
 
     def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
-        """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does.
+        """Return up to `limit` records as soon as there is one, or none after `wait_s`. Raises as `gather` does.
 
         It may also return none sooner, if it read only placeholders that a restore from the lake wrote to fill offsets.
         """
-        self._check_topics()
-        first = self.client.poll(wait_s)
-        return (
-            [] if first is None else self._records([first, *(self.client.consume(limit - 1, 0) if limit > 1 else ())])
-        )
+        self._check_for_topic_changes()
+        first_message = self.client.poll(wait_s)
+        if first_message is None:
+            return []
+        already_fetched = self.client.consume(limit - 1, 0) if limit > 1 else ()
+        return self._accept_polled([first_message, *already_fetched])
 
     def gather(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
         """Return the records that arrive within `wait_s`, or sooner if there are `limit`.
@@ -119,25 +124,31 @@ class Reader:
         Raises KafkaError if the client reports an error. The records that came with it are lost to this reader.
         Raises RecreatedError if a topic was replaced; only a new reader can read that.
         """
-        self._check_topics()
-        return self._records(self.client.consume(limit, wait_s))
+        self._check_for_topic_changes()
+        return self._accept_polled(self.client.consume(limit, wait_s))
 
     @property
     def grown_topics(self) -> list[str]:
-        """The topics that have gained partitions which this reader does not read."""
-        counts = self.watch.partitions.items()
+        """The topics that have gained partitions: those whose last partition this reader does not read."""
         return [
-            topic for topic, count in counts if topic in FOLLOWED and count and (topic, count - 1) not in self.offsets
+            topic
+            for topic, partition_count in self.watch.partitions.items()
+            if topic in FOLLOWED and partition_count and (topic, partition_count - 1) not in self.offsets
         ]
 
-    def _check_topics(self) -> None:
+    def _check_for_topic_changes(self) -> None:
+        """Raise RecreatedError if a topic was replaced, and start to read added partitions if this reader does that."""
         self.watch.check()
-        for topic in self.grown_topics if self._follows else ():
-            del self.watch.partitions[topic]  # if this attempt fails, the watch's next look causes another
+        if not self._reads_added_partitions:
+            return
+
+        for topic in self.grown_topics:
+            del self.watch.partitions[topic]  # if this attempt fails, the watch's next check causes another
             with suppress(KafkaException):
-                name = self._kafka.name(topic)  # the consumer must ask too, or it would not know the new leaders
-                numbers = self.client.list_topics(name, METADATA_S).topics[name].partitions
-                self.assign({(topic, n): 0 for n in numbers if (topic, n) not in self.offsets})
+                # The consumer itself must fetch the metadata, or it would not know the new partitions' leaders.
+                full_name = self._kafka.name(topic)
+                partitions = self.client.list_topics(full_name, METADATA_TIMEOUT_S).topics[full_name].partitions
+                self.assign({(topic, number): 0 for number in partitions if (topic, number) not in self.offsets})
 
     def read_to_end(self, starts: Mapping[PartitionId, int]) -> Iterator[list[Message]]:
         """Read partitions from the offsets `starts`, and yield batches of records until each has reached its end.
@@ -146,20 +157,25 @@ class Reader:
         answers is logged and given up, so that it does not hold up the others. Raises KafkaError if the cluster fails.
         """
         self.assign(starts)
-        unfinished = dict(starts)
-        until = time.monotonic() + SILENCE_S
-        while unfinished:
+        unfinished_offsets = dict(starts)
+        give_up_at = time.monotonic() + SILENCE_S
+        while unfinished_offsets:
             yield self.gather(GATHER_S, 1_000)
-            before = unfinished
-            unfinished = {
-                place: max(at, self.offsets[place]) for place, at in before.items() if place not in self.at_end
+
+            offsets_before = unfinished_offsets
+            unfinished_offsets = {
+                partition_id: max(offset, self.offsets[partition_id])
+                for partition_id, offset in offsets_before.items()
+                if partition_id not in self.at_end
             }
-            if unfinished != before:
-                until = time.monotonic() + SILENCE_S
-            elif time.monotonic() > until:
+
+            has_advanced = unfinished_offsets != offsets_before
+            if has_advanced:
+                give_up_at = time.monotonic() + SILENCE_S
+            elif time.monotonic() > give_up_at:
                 bounds_of(self._kafka, starts)  # raises if the broker is at fault
-                for (topic, n), at in unfinished.items():
-                    log.warning(blocked(self._kafka.name(topic), n, at))
+                for (topic, partition), offset in unfinished_offsets.items():
+                    log.warning(blocked(self._kafka.name(topic), partition, offset))
                 return
 
     def topic_of(self, message: Message) -> str:
@@ -168,89 +184,115 @@ class Reader:
 
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
         """Return the first available offset and the next one to be written. Raises KafkaException."""
-        place = TopicPartition(self._kafka.name(topic), partition)
-        return self._ask(lambda wait_s: self.client.get_watermark_offsets(place, wait_s))
+        topic_partition = TopicPartition(self._kafka.name(topic), partition)
+        return self._request_with_failover(lambda wait_s: self.client.get_watermark_offsets(topic_partition, wait_s))
 
     def offsets_at(self, times_ms: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
-        """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
-        queries = self._partitions(times_ms)
-        namespace = self._kafka.namespace
-        found = (
-            self._ask(lambda wait_s: without_errors(self.client.offsets_for_times(queries, wait_s))) if queries else []
-        )
-        return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
+        """Return each partition's first offset written at or after its time in `times_ms`. Raises KafkaException.
 
-    def committed(self, places: Iterable[PartitionId]) -> dict[PartitionId, TopicPartition]:
+        A partition without such a record is left out.
+        """
+        queries = self._to_topic_partitions(times_ms)  # the client takes a time in place of the offset
+        if not queries:
+            return {}
+        answers = self._request_with_failover(
+            lambda wait_s: without_errors(self.client.offsets_for_times(queries, wait_s))
+        )
+        return {self._partition_id(answer): answer.offset for answer in answers if answer.offset >= 0}
+
+    def committed(self, partition_ids: Iterable[PartitionId]) -> dict[PartitionId, TopicPartition]:
         """Return the consumer group's committed offsets in these partitions, with metadata. Raises KafkaException."""
-        queries = self._partitions(dict.fromkeys(places, OFFSET_INVALID))
-        found = self._ask(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
-        return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
+        queries = self._to_topic_partitions(dict.fromkeys(partition_ids, OFFSET_INVALID))
+        answers = self._request_with_failover(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
+        return {self._partition_id(answer): answer for answer in answers}
 
-    def _ask[T](self, request: Callable[[float], T]) -> T:
-        return persist(
-            request, lambda wait_s: len(self.client.list_topics(timeout=wait_s).brokers), TIMEOUT_S, _NEW_TOPIC
-        )
+    def _partition_id(self, topic_partition: TopicPartition) -> PartitionId:
+        return topic_partition.topic.removeprefix(self._kafka.namespace), topic_partition.partition
 
-    def _partitions(self, offsets: Mapping[PartitionId, int]) -> list[TopicPartition]:
-        return [TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()]
+    def _request_with_failover[T](self, request: Callable[[float], T]) -> T:
+        """Return the answer to a request to the brokers, retrying while a leader changes or a topic is still new."""
 
-    def _records(self, messages: list[Message]) -> list[Message]:
+        def refresh_and_count_brokers(wait_s: float) -> int:
+            return len(self.client.list_topics(timeout=wait_s).brokers)
+
+        return persist(request, refresh_and_count_brokers, TIMEOUT_S, _NEW_TOPIC_ERROR)
+
+    def _to_topic_partitions(self, offsets: Mapping[PartitionId, int]) -> list[TopicPartition]:
+        return [
+            TopicPartition(self._kafka.name(topic), partition, offset) for (topic, partition), offset in offsets.items()
+        ]
+
+    def _accept_polled(self, messages: list[Message]) -> list[Message]:
+        """Advance `offsets` and `at_end` past what the client has returned, and return the real records among it.
+
+        The client also returns errors and the ends of partitions as messages. Raises KafkaError for an error.
+        """
         records = []
         for message in messages:
             error = message.error()
             offset = cast("int", message.offset())
-            place = self.topic_of(message), cast("int", message.partition())
+            partition_id = self.topic_of(message), cast("int", message.partition())
             if error is None:
                 if not is_filler(message.key(), message.value()):
                     records.append(message)
-                self.offsets[place] = offset + 1
+                self.offsets[partition_id] = offset + 1
             elif error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
-                self.offsets[place] = offset
-                self.at_end.add(place)
+                self.offsets[partition_id] = offset
+                self.at_end.add(partition_id)
             else:
-                where = f"{message.topic()}/{place[1]}: " if place[0] else ""
-                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: {where}{error.str()} ({error.name()})")
+                topic, partition = partition_id
+                location = f"{message.topic()}/{partition}: " if topic else ""
+                raise KafkaError(f"Kafka at {self._kafka.bootstrap}: {location}{error.str()} ({error.name()})")
         return records
 
 
 def read_back(
-    kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None, *, reached: int | None = None
+    kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None, *, known_end: int | None = None
 ) -> Iterator[Message]:
-    """Yield the committed records in [start, end), or up to the current end. Raises KafkaError if none arrive.
+    """Yield a partition's committed records at the offsets [start, end), or up to its current end.
 
-    A new leader shows consumers an early end until its followers have caught up, and a replaced one until it steps
-    down. So no end counts before the offset that the partition has `reached`. By default, its leader is asked for that.
+    `known_end` is an offset that the partition is known to have reached. By default, its leader is asked for that.
+    Raises KafkaError if no records arrive.
     """
-    place = topic, partition
+    partition_id = topic, partition
     if end is not None and start >= end:
         return
-    if reached is None:
-        _, reached = bounds_of(kafka, [place], TIMEOUT_S)[place]
-    with Reader(kafka, {place: start}, reset="earliest", finds_ends=True) as reader:
-        while end is None or start < end:
+    if known_end is None:
+        _, known_end = bounds_of(kafka, [partition_id], TIMEOUT_S)[partition_id]
+
+    next_offset = start
+    with Reader(kafka, {partition_id: start}, reset="earliest", finds_ends=True) as reader:
+        while end is None or next_offset < end:
             reader.at_end.clear()
-            records = reader.poll(TIMEOUT_S, 1)  # one by one, so that nothing after `end` can fail
-            if not (records or reader.at_end) and reader.offsets[place] == start:
-                bounds_of(kafka, [place])  # raises if the broker is at fault
-                raise BlockedError(blocked(kafka.name(topic), partition, start))
-            start = reader.offsets[place]
-            if reader.at_end and start >= reached:
+            records = reader.poll(TIMEOUT_S, 1)  # one by one, so that no record after `end` can cause an error
+
+            is_stuck = not records and not reader.at_end and reader.offsets[partition_id] == next_offset
+            if is_stuck:
+                bounds_of(kafka, [partition_id])  # raises if the broker is at fault
+                raise BlockedError(blocked(kafka.name(topic), partition, next_offset))
+            next_offset = reader.offsets[partition_id]
+
+            # A new leader shows an early end until its replicas have caught up, and a replaced one until it steps
+            # down. So an end before `known_end` does not count.
+            if reader.at_end and next_offset >= known_end:
                 return
-            if end is None or start <= end:
+            # Offsets have gaps, so the record may lie beyond `end`.
+            if end is None or next_offset <= end:
                 yield from records
 
 
-def read_events[E: Event](kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
-    """Yield a partition's events of one type, up to its current end."""
-    return (
-        event for each in read_back(kafka, topic, partition, start) if (event := read_trusted(each, kind)) is not None
-    )
+def read_events[E: Event](kafka: Kafka, topic: str, partition: int, event_type: type[E], start: int = 0) -> Iterator[E]:
+    """Yield a partition's events of one type, from the offset `start` up to its current end."""
+    for message in read_back(kafka, topic, partition, start):
+        event = read_trusted(message, event_type)
+        if event is not None:
+            yield event
 
 
 def read_journal(kafka: Kafka, book: str, start: int = 0) -> Iterator[list[Event]]:
-    """Yield a book's entries, record by record, from an offset to the journal's current end."""
+    """Yield a book's journal records, one Kafka message's at a time, from an offset to the journal's current end."""
     for message in read_back(kafka, JOURNAL, partition_of(book), start):
-        yield [entry for entry in entries_of(message) if entry.book == book]
+        yield [record for record in entries_of(message) if record.book == book]
 
 
 def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
@@ -260,48 +302,73 @@ def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
 
 
 def await_commits(kafka: Kafka, topic: str, partition: int) -> None:
-    """Wait until all that is committed can be read. Another writer's open transaction hides every record after it."""
+    """Wait until all that is committed in a partition can be read. Raises KafkaError after `SETTLE_S`.
+
+    Another writer's open transaction hides every record after its first.
+    """
     with Reader(kafka, isolation_level="read_uncommitted") as reader:
-        _, written = reader.bounds(topic, partition)
-    if not wait_until(lambda: bounds_of(kafka, [(topic, partition)])[topic, partition][1] >= written, SETTLE_S):
+        _, written_end = reader.bounds(topic, partition)
+
+    def is_all_readable() -> bool:
+        _, readable_end = bounds_of(kafka, [(topic, partition)])[topic, partition]
+        return readable_end >= written_end
+
+    if not wait_until(is_all_readable, SETTLE_S):
         raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
 
 
 def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
     """Return the first offset written at or after a time, or the end of the partition if there is none."""
     with Reader(kafka) as reader:
-        found = reader.offsets_at({(topic, partition): since_ms})
-        return found[topic, partition] if found else reader.bounds(topic, partition)[1]
+        if offsets := reader.offsets_at({(topic, partition): since_ms}):
+            return offsets[topic, partition]
+        _, end = reader.bounds(topic, partition)
+        return end
 
 
 def newest_position(kafka: Kafka, partition: int) -> SequencerCheckpoint:
-    """Return each book's last entry number and the input offsets, from a journal partition's newest record."""
-    return newest_record(kafka, partition)[1]
+    """Return the sequencer's newest checkpoint in a partition of the journal; an empty one if there is none."""
+    _offset, checkpoint = newest_record(kafka, partition)
+    return checkpoint
 
 
 def newest_record(kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
-    """Return the offset of a sequencer's newest journal record, and its position, which lists the running books."""
+    """Return the offset of the newest message that a sequencer wrote to a journal partition, and its checkpoint."""
     for message in backwards(kafka, JOURNAL, partition):
-        if position := position_of(message):
-            return cast("int", message.offset()), position
+        if checkpoint := position_of(message):
+            return cast("int", message.offset()), checkpoint
     return 0, SequencerCheckpoint()
 
 
 def start_of_book(kafka: Kafka, book: str) -> int:
-    """Return a journal offset shortly before a book's first entry, or 0 if it cannot be found.
+    """Return a journal offset shortly before a book's first record, or 0 if it cannot be found.
 
-    The book may have joined a partition that is years old. Every record since then lists it, so bisection finds it.
+    The book may have joined a partition that is years old, and reading that from offset 0 would take long.
     """
     partition = partition_of(book)
     low, high = bounds(kafka, JOURNAL, partition)
     if high - low <= MAX_BLOCK_OFFSETS:
         return 0
+
+    # Every checkpoint since the book joined has its `seq`, and no earlier one does. So bisection finds its start.
     while high - low > MAX_BLOCK_OFFSETS:
         middle = (low + high) // 2
-        position = next(filter(None, map(position_of, read_back(kafka, JOURNAL, partition, middle))), None)
-        low, high = (low, middle) if position is None or position.seqs.get(book) else (middle, high)
+        checkpoint = _first_checkpoint_from(kafka, partition, middle)
+        if checkpoint is None or checkpoint.seqs.get(book):
+            high = middle
+        else:
+            low = middle
+
+    # The offset is only safe to use if the book's very first record follows it.
     heads = (head for message in read_back(kafka, JOURNAL, partition, low) for head in heads_of(message))
-    return low if next((head.seq for head in heads if head.book == book), 0) == 1 else 0
+    first_seq = next((head.seq for head in heads if head.book == book), 0)
+    return low if first_seq == 1 else 0
+
+
+def _first_checkpoint_from(kafka: Kafka, partition: int, offset: int) -> SequencerCheckpoint | None:
+    """Return the sequencer's first checkpoint at or after an offset of a journal partition; None if there is none."""
+    checkpoints = map(position_of, read_back(kafka, JOURNAL, partition, offset))
+    return next(filter(None, checkpoints), None)
 
 
 def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:
@@ -311,14 +378,17 @@ def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None =
 
 
 def newest_first(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Message]]:
-    """Yield the committed records in blocks, newest block first. Records within a block are in order."""
-    low, high = bounds(kafka, topic, partition)
-    size = MIN_BLOCK_OFFSETS
-    while high > low:
-        start = max(low, high - size)
-        yield list(read_back(kafka, topic, partition, start, high, reached=high))
-        high = start
-        size = min(size * 8, MAX_BLOCK_OFFSETS)
+    """Yield a partition's committed records in blocks, newest block first. Records within a block are in order.
+
+    The blocks grow, because most callers need only the newest few records.
+    """
+    first_offset, block_end = bounds(kafka, topic, partition)
+    block_size = MIN_BLOCK_OFFSETS
+    while block_end > first_offset:
+        block_start = max(first_offset, block_end - block_size)
+        yield list(read_back(kafka, topic, partition, block_start, block_end, known_end=block_end))
+        block_end = block_start
+        block_size = min(block_size * 8, MAX_BLOCK_OFFSETS)
 
 
 MAX_PROGRESS_BLOCKS = 4
@@ -327,13 +397,13 @@ MAX_PROGRESS_BLOCKS = 4
 
 def newest_progress(kafka: Kafka, partition: int, books: Iterable[str]) -> dict[str, JournalProcessed]:
     """Return the desk's newest progress for each book. Books without recent progress are left out."""
-    missing = set(books)
-    newest: dict[str, JournalProcessed] = {}
+    missing_books = set(books)
+    progress_by_book: dict[str, JournalProcessed] = {}
     for message in backwards(kafka, PROGRESS, partition, MAX_PROGRESS_BLOCKS):
         progress = read_trusted(message, JournalProcessed)
-        if progress is not None and progress.key in missing:  # only the desk uses the book's name as key
-            newest[progress.key] = progress
-            missing.remove(progress.key)
-        if not missing:
+        if progress is not None and progress.key in missing_books:  # only the desk keys by the book's name
+            progress_by_book[progress.key] = progress
+            missing_books.remove(progress.key)
+        if not missing_books:
             break
-    return newest
+    return progress_by_book

@@ -1,7 +1,7 @@
-"""Turns the bytes of a record into headers, an event or journal records. No bytes make these functions raise.
+"""Turns the bytes of a Kafka message into headers, an event or journal records. No bytes make these functions raise.
 
-Whoever may write to a topic chooses every byte of a record, so all readers go through this module. What it skips is
-logged, once per ten seconds with a count; the lake keeps every record.
+Whoever may write to a topic chooses every byte of a message, so all readers go through this module. What it skips is
+logged, once per ten seconds with a count; the lake keeps every message. `wire.py` defines a *frame*.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,27 +27,30 @@ log = getLogger("quorum.records")
 log.addFilter(Repeats(exempt=""))
 
 
-def report_skipped(message: Message, what: str) -> None:
-    """Log that a record, or a part of it, is skipped."""
-    place = f"{message.topic()}/{message.partition()}/{message.offset()}"
-    log.warning("skipped %s at %s; check who can write to that topic", what, place)
+def report_skipped(message: Message, description: str) -> None:
+    """Log that a message, or something in it, is skipped. `description` says what, as in "a record that is not ..."."""
+    location = f"{message.topic()}/{message.partition()}/{message.offset()}"
+    log.warning("skipped %s at %s; check who can write to that topic", description, location)
 
 
 def headers_in(messages: Sequence[Message]) -> list[Headers | None]:
-    """Return the headers of each record. No Python code runs for a record whose headers are readable."""
-    found: list[Any] = []
+    """Return the headers of each Kafka message. Headers with a name that is not UTF-8 become `LOST_HEADERS`."""
     # For an invalid name, the client returns a half-built list with an exception set, and keeps that list for the next
     # call. Using it would crash the interpreter. A call from `map` always raises; one from optimized bytecode may not.
-    remaining = map(Message.headers, messages)
-    while len(found) < len(messages):
+    # `map` is also fast: no Python code runs for a message whose headers are readable.
+    unread_headers = map(Message.headers, messages)
+
+    headers: list[Any] = []
+    while len(headers) < len(messages):
         try:
-            found.extend(remaining)
+            headers.extend(unread_headers)
         except SystemError, UnicodeDecodeError:
-            message = messages[len(found)]
-            message.set_headers(LOST_HEADERS)
-            report_skipped(message, "headers whose names are not UTF-8")
-            found.append(LOST_HEADERS)
-    return found
+            # `extend` has kept the headers before the bad message, and the next pass continues after it.
+            bad_message = messages[len(headers)]
+            bad_message.set_headers(LOST_HEADERS)
+            report_skipped(bad_message, "headers whose names are not UTF-8")
+            headers.append(LOST_HEADERS)
+    return headers
 
 
 def header_of(message: Message, name: str) -> bytes | None:
@@ -60,25 +63,26 @@ def is_already_journaled(message: Message) -> bool:
     return header_of(message, ALREADY_JOURNALED) is not None
 
 
-def read_trusted[E: Event](message: Message, kind: type[E]) -> E | None:
-    """Decode a record that one of Quorum's workers wrote, without a limit on its size.
+def read_trusted[E: Event](message: Message, event_type: type[E]) -> E | None:
+    """Decode a Kafka message that one of Quorum's workers wrote, without a limit on its size.
 
-    Return None unless it is a valid event of the type `kind`.
+    Return None unless it is a valid event of `event_type`. An invalid message is logged.
     """
     value = message.value()
     if value is None:
-        return None  # deletes a key of a compacted topic
+        return None  # a tombstone, which deletes a key of a compacted topic
     try:
-        event = _decoded(value)
-        if not isinstance(event, StateSaved):  # a state may exceed the bound of its field
+        event = _decode_any_serializer(value)
+        if not isinstance(event, StateSaved):  # a snapshot may exceed the size limit of its field
             check_bounds(event)
     except (*UNREADABLE, RefusedError):
         report_skipped(message, "a record that is not an event")
         return None
-    return event if isinstance(event, kind) else None
+    return event if isinstance(event, event_type) else None
 
 
-def _decoded(value: bytes) -> Event:
+def _decode_any_serializer(value: bytes) -> Event:
+    """Decode an event in Quorum's canonical JSON or, failing that, in any form that the sequencer accepts."""
     try:
         return decode_trusted(value)
     except UNREADABLE:  # a user's own executor or strategy may use any serializer that the sequencer accepts
@@ -86,7 +90,7 @@ def _decoded(value: bytes) -> Event:
 
 
 class JournalRecord(NamedTuple):
-    """A Kafka record of the journal, whether confluent-kafka or Faust has read it. It may contain many entries."""
+    """A Kafka message of the journal's topic, read by confluent-kafka or by Faust. It has many journal records."""
 
     partition: int
     offset: int
@@ -95,52 +99,61 @@ class JournalRecord(NamedTuple):
 
     @classmethod
     def of(cls, message: Message) -> JournalRecord:
-        """Return the journal record in a message."""
+        """Return the frame in a message of confluent-kafka."""
         headers = headers_in([message])[0] or ()
         return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
 
     def entries(self) -> list[Event] | None:
-        """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
-        frame = read_frame(self.partition, self.value, self.headers, decode_trusted)
-        return None if frame is None else frame[1]
+        """Return the frame's journal records; None if no sequencer wrote it, or this version cannot read one."""
+        decoded = read_frame(self.partition, self.value, self.headers, decode_trusted)
+        if decoded is None:
+            return None
+        _checkpoint, records = decoded
+        return records
 
     def heads(
-        self, read: Callable[[bytes], EntryHead] = read_head
+        self, decode_head: Callable[[bytes], EntryHead] = read_head
     ) -> tuple[SequencerCheckpoint, list[EntryHead]] | None:
-        """Return the record's `SequencerCheckpoint`, and the type, id, book, number and time of each entry.
+        """Return the frame's checkpoint, and the type, id, book, `seq` and time of each of its journal records.
 
-        This works whichever version of Quorum wrote the entries. Return None if no sequencer wrote the record.
+        This works whichever version of Quorum wrote the records. Return None if no sequencer wrote the frame.
         """
-        return read_frame(self.partition, self.value, self.headers, read)
+        return read_frame(self.partition, self.value, self.headers, decode_head)
 
 
 def entries_of(message: Message) -> list[Event]:
-    """Return the entries of a journal record; none if it is not a sequencer's."""
-    entries = JournalRecord.of(message).entries()
-    if entries is None:
+    """Return the journal records in a message of the journal's topic. Log and skip one that no sequencer wrote."""
+    records = JournalRecord.of(message).entries()
+    if records is None:
         report_skipped(message, "a record that is not a journal record")
-    return entries or []
+    return records or []
 
 
 def events_of(message: Message, topic: str) -> list[Event]:
-    """Return the events in a record of any topic; none if it is unreadable."""
+    """Return the events in a Kafka message of any topic; none if it is unreadable."""
     if topic == JOURNAL:
         return entries_of(message)
-    return [event] if (event := read_trusted(message, Event)) else []
+    event = read_trusted(message, Event)
+    return [event] if event else []
 
 
 def heads_of(message: Message) -> list[EntryHead]:
-    """Return the type, id, book, number and time of each entry in a journal record; none if no sequencer wrote it."""
-    frame = JournalRecord.of(message).heads()
-    return [] if frame is None else frame[1]
+    """Return the type, id, book, `seq` and time of each journal record in a message; none if no sequencer wrote it."""
+    decoded = JournalRecord.of(message).heads()
+    if decoded is None:
+        return []
+    _checkpoint, heads = decoded
+    return heads
 
 
 def position_of(message: Message) -> SequencerCheckpoint | None:
-    """Return the books' last entry numbers and the input offsets from a journal record's header.
+    """Return the sequencer's checkpoint from a message of the journal's topic.
 
-    Return None if no sequencer wrote the record.
+    If no sequencer wrote the message, log it and return None.
     """
-    frame = JournalRecord.of(message).heads()
-    if frame is None:
+    decoded = JournalRecord.of(message).heads()
+    if decoded is None:
         report_skipped(message, "a record that is not a journal record")
-    return None if frame is None else frame[0]
+        return None
+    checkpoint, _heads = decoded
+    return checkpoint

@@ -19,19 +19,20 @@ TRANSACTION_MS = 20_000
 
 
 def open_transactions(kafka: Kafka, name: str, **settings: Any) -> Producer:  # noqa: ANN401 - librdkafka's own values
-    """Return a producer for the transactional id `name`. Aborts the transaction that its last holder left open.
+    """Return a Kafka producer for the transactional id `name`, and fence off the previous producer with that id.
 
-    Raises KafkaError if this user may not use the id, and KafkaException if the cluster fails.
+    That aborts any transaction that the previous one left open. Raises KafkaError if this user may not use the id, and
+    KafkaException if the cluster fails.
     """
-    id = kafka.name(name)
+    full_id = kafka.name(name)
     producer = new_client(
-        Producer, kafka.producer(transactional_id=id, transaction_timeout_ms=TRANSACTION_MS, **settings)
+        Producer, kafka.producer(transactional_id=full_id, transaction_timeout_ms=TRANSACTION_MS, **settings)
     )
     try:
         producer.init_transactions(TIMEOUT_S)
     except KafkaException as error:
         if error.args[0].code() == Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-            raise KafkaError(denied(kafka, [Right(TRANSACTION, id, AclOperation.WRITE)])) from None
+            raise KafkaError(denied(kafka, [Right(TRANSACTION, full_id, AclOperation.WRITE)])) from None
         raise
     return producer
 

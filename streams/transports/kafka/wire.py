@@ -1,8 +1,8 @@
-"""Format of records on Kafka: one canonical event each, except for the journal, whose records contain many entries.
+"""The format of Quorum's messages on Kafka.
 
-A journal record's value contains one entry per line, in order. The lines of all records of a partition, joined, are its
-journal. The header `position` contains the last position of each book and the next offset of each input partition, so
-the last record of a partition is all that a sequencer needs to resume.
+A message has one event, except on the journal's topic. There it is a *frame*: it has many journal records, one a line
+and in order. A frame's header `position` has the sequencer's checkpoint, so the newest frame of a partition is all that
+a sequencer needs to resume.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -28,30 +28,39 @@ FILLER = b"/filler"
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
+"""The number of partitions with which each topic is created."""
 SPREAD = frozenset(topic.name for topic in TOPICS if topic.is_spread)
+"""Topics whose events are spread by key over however many partitions the topic has."""
 FOLLOWED = SPREAD | {topic.name for topic in TOPICS if topic.is_input}
-"""Topics that may have records in partitions that were added later. Only the cluster knows how many they have."""
+"""Topics to which an operator may have added partitions with records. Only the cluster knows how many they have."""
 PartitionId = tuple[str, int]
 """A topic, without the namespace, and a partition."""
 
 
 class SequencerCheckpoint(msgspec.Struct, frozen=True):
-    """A sequencer's checkpoint, stored with each journal record: each book's last entry number, and input offsets."""
+    """A sequencer's checkpoint, stored with each frame: each book's last `seq`, and the inputs' offsets."""
 
     seqs: dict[Name, Count] = {}
-    """Last position in each book's journal."""
+    """The `seq` of each book's last journal record."""
     offsets: dict[str, dict[str, Count]] = {}
     """Next offset to read, by input topic and partition."""
     landmarks: dict[Name, tuple[str, ...]] = {}
     """By book, the ids of some records that `fills` must have: see `streams.workers.sequencer.landmarks`."""
     passed: dict[str, dict[str, Count]] = {}
-    """How far reading had come, where that is beyond `offsets`: those stay before the markers after the last fill."""
+    """How far the sequencer had read, by topic and partition, where that is beyond `offsets`.
+
+    It can be, because `offsets` stays before the transaction markers that follow the last fill.
+    """
     has_shut_down: bool = False
     """Whether the sequencer wrote this record as it stopped. Without one, its successor reports a crash."""
 
     def by_partition(self) -> dict[PartitionId, int]:
         """Return the next offset to read in each input partition."""
-        return {(topic, int(n)): offset for topic, each in self.offsets.items() for n, offset in each.items()}
+        return {
+            (topic, int(partition)): offset
+            for topic, offset_by_partition in self.offsets.items()
+            for partition, offset in offset_by_partition.items()
+        }
 
     def fills_read(self, partition: int) -> int:
         """Return the next offset to read in a partition of `fills`."""
@@ -63,37 +72,41 @@ def partitions_of(topics: Iterable[str]) -> list[PartitionId]:
 
     Topics in `FOLLOWED`, such as the inputs, may have gained partitions since. Use `current_partitions` to read those.
     """
-    return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
+    return [(topic, partition) for topic in topics for partition in range(PARTITIONS_OF[topic])]
 
 
-def frame_headers(position: SequencerCheckpoint, count: int) -> Headers:
-    """Return the headers of a journal record with `count` entries."""
-    return [("type", b"frame"), ("count", b"%d" % count), ("position", msgspec.json.encode(position))]
+def frame_headers(checkpoint: SequencerCheckpoint, record_count: int) -> Headers:
+    """Return the Kafka headers of a frame that has `record_count` journal records."""
+    return [("type", b"frame"), ("count", b"%d" % record_count), ("position", msgspec.json.encode(checkpoint))]
 
 
-_read_position = msgspec.json.Decoder(SequencerCheckpoint).decode
+_decode_checkpoint = msgspec.json.Decoder(SequencerCheckpoint).decode
 
 
 def read_frame(
-    partition: int, value: bytes, headers: Iterable[tuple[str, Any]], read_line: Callable[[bytes], Any]
+    partition: int, value: bytes, headers: Iterable[tuple[str, Any]], decode_line: Callable[[bytes], Any]
 ) -> tuple[SequencerCheckpoint, list[Any]] | None:
-    """Return the position and the entries of a journal record; None if it is unreadable or no sequencer wrote it.
+    """Return the checkpoint and the decoded journal records of a frame, one Kafka message of the journal's topic.
 
-    In a sequencer's record, headers and value agree: one line for each counted entry, books of this partition only,
-    and no entry beyond the position.
+    Return None if the message is unreadable, or if its headers and its value disagree, so that no sequencer wrote it.
     """
-    named = dict(headers)
+    header_by_name = dict(headers)
     lines = unpack(value)
-    if named.get("count") != b"%d" % len(lines):
+    if header_by_name.get("count") != b"%d" % len(lines):
         return None
     try:
-        position = _read_position(named.get("position") or b"")
-        entries = [*map(read_line, lines)]
+        checkpoint = _decode_checkpoint(header_by_name.get("position") or b"")
+        records = [*map(decode_line, lines)]
     except UNREADABLE:
         return None
-    seqs = position.seqs
-    is_placed = all(book and partition_of(book) == partition for book in seqs)
-    return (position, entries) if is_placed and all(0 < e.seq <= seqs.get(e.book, 0) for e in entries) else None
+
+    # A sequencer writes only the books of its partition, and its checkpoint covers every record in the frame.
+    last_seqs = checkpoint.seqs
+    if not all(book and partition_of(book) == partition for book in last_seqs):
+        return None
+    if not all(0 < record.seq <= last_seqs.get(record.book, 0) for record in records):
+        return None
+    return checkpoint, records
 
 
 def is_filler(key: bytes | None, value: bytes | None) -> bool:
@@ -105,10 +118,10 @@ def is_filler(key: bytes | None, value: bytes | None) -> bool:
 
 
 def pack(lines: Sequence[bytes]) -> bytes:
-    """Join entries into the value of a journal record."""
+    """Join encoded journal records into the value of a frame."""
     return b"\n".join(lines)
 
 
 def unpack(value: bytes) -> list[bytes]:
-    """Split the value of a journal record into its entries."""
+    """Split the value of a frame into its encoded journal records."""
     return value.split(b"\n") if value else []

@@ -74,7 +74,12 @@ class CommandWatch:
         if self._reader is None:
             starts = dict.fromkeys(current_partitions(self._kafka, [CONTROL]), 0)
             self._reader = Reader(
-                self._kafka, starts, group="sequencer-commands", reset="earliest", finds_ends=True, follows=True
+                self._kafka,
+                starts,
+                group="sequencer-commands",
+                reset="earliest",
+                finds_ends=True,
+                reads_added_partitions=True,
             )
 
         for command in self._reader.poll(WAIT_S):

@@ -268,7 +268,7 @@ class Journal(JournalNumbering):
         if offset is None or offset < 0:
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
 
-        in_between = read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, reached=offset)
+        in_between = read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, known_end=offset)
         if any(map(position_of, in_between)):
             raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
         self._resumed_at = None

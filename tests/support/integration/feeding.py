@@ -43,7 +43,7 @@ def published(kafka: Kafka, topic: str) -> list[Event]:
 def records_on(kafka: Kafka, topic: str) -> list[Message]:
     """Return the records on a topic, partition by partition. Each read connects anew, so empty ones are skipped."""
     bounds = bounds_of(kafka, current_partitions(kafka, [topic], PATIENCE_S), PATIENCE_S)
-    return [each for place, (_, end) in bounds.items() if end for each in read_back(kafka, *place, 0, reached=end)]
+    return [each for place, (_, end) in bounds.items() if end for each in read_back(kafka, *place, 0, known_end=end)]
 
 
 async def wait_for_published(kafka: Kafka, topic: str, count: int) -> None:

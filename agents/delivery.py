@@ -54,7 +54,7 @@ Recipient = Callable[[Desk, Any], Iterable[Event] | None]
 
 def deliver(desk: Desk, event: Event) -> None:
     """Pass an event to its `RECIPIENTS` in turn. What one returns is delivered before the next is called."""
-    if isinstance(event, Command) and not commands.is_allowed(desk, event):
+    if isinstance(event, Command) and not commands.authorize(desk, event):
         return
     for recipient in RECIPIENTS.get(type(event), ()):
         if results := recipient(desk, event):

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.agents.instrument import InstrumentState, instruments_of
 from quorum.agents.policy.authority import Authority
-from quorum.agents.policy.setting_changes import limits_with, permitted
+from quorum.agents.policy.setting_changes import limits_with, permitted_changes
 from quorum.agents.state.accounts import Accounts, Balance
 from quorum.agents.state.breakers import AwaitedAnswers, Breakers
 from quorum.agents.state.consensus import Voting
@@ -390,7 +390,7 @@ class Desk:
         self.equity_cached_at_seq = 0
         self._share_signals()
         # An operator's changes of limits apply only as far as the present settings permit them.
-        self._use_limits(permitted(self.book.risk, self.changed_limits))
+        self._use_limits(permitted_changes(self.book.risk, self.changed_limits))
 
 
 def _saved_attributes(owner: Desk | InstrumentState) -> dict[str, object]:

@@ -13,13 +13,13 @@ import msgspec
 
 from quorum.agents import agenda
 from quorum.agents.commands.positions import is_locked
-from quorum.agents.commands.stage import is_allowed
+from quorum.agents.commands.stage import authorize
 from quorum.agents.desk import Desk
 from quorum.agents.orders import stage as orders
 from quorum.agents.policy.setting_changes import (
     Outstanding,
     change_refusal,
-    misnamed,
+    name_refusal,
     retirement_refusal,
     settings_sha256,
 )
@@ -94,8 +94,8 @@ class RunningBook:
         if desk:
             desk.clear_output()
             advance_to(desk, request)
-            if not is_allowed(desk, request):
-                # `is_allowed` has emitted an alert with its reason.
+            if not authorize(desk, request):
+                # `authorize` has emitted an alert with its reason.
                 refusal = cast("AlertRaised", desk.events[0])
                 return [refusal, self._refused(request, refusal.text)]
         if isinstance(request, BookChangeRequested):
@@ -110,7 +110,7 @@ class RunningBook:
             raise StoppedError(AUTHOR, request.id, request.seq, f"{error}; start the version that made them") from None
 
         old_desk = self.desk
-        reason = RETIRED if self.is_retired else misnamed(self.name, book)
+        reason = RETIRED if self.is_retired else name_refusal(self.name, book)
         if old_desk is not None and not reason:
             reason = change_refusal(
                 old_desk.book, book, outstanding_by_instrument(old_desk), withdrawable_cash(old_desk)

@@ -17,7 +17,7 @@ from quorum.agents.ingestion import texts
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory import stage as memory
 from quorum.agents.orders import stage as orders
-from quorum.agents.policy.setting_changes import surviving
+from quorum.agents.policy.setting_changes import surviving_changes
 from quorum.agents.risk import reviews
 from quorum.agents.risk import stage as risk
 from quorum.agents.rollout import stage as rollout
@@ -51,7 +51,7 @@ def with_new_settings(old_desk: Desk, book: Book) -> Desk:
 
         # The cash and the limits come first, because goals are sized by them.
         accounts.on_settings(desk, old_book)
-        desk.change_limits(surviving(old_book.risk, book.risk, desk.changed_limits))
+        desk.change_limits(surviving_changes(old_book.risk, book.risk, desk.changed_limits))
         risk.on_settings(desk)
         breakers.on_settings(desk, old_book)
 

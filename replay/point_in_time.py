@@ -127,7 +127,8 @@ class Known:
         elif isinstance(event, SeriesPublished | FundingSettled):
             value = event.rate if isinstance(event, FundingSettled) else event.reading
             self._series[key].append((event.observed_at, event.name, at, value))
-        elif isinstance(event, HistoryGiven) and not self._authority.refuse(self._book, event):
+        elif isinstance(event, HistoryGiven) and not self._authority.why_refused(self._book, event):
+            self._authority.remember(event)
             self._add_history(event)
         else:
             self.journal(event)

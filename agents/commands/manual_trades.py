@@ -19,10 +19,10 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.reconciliation import compare_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.policy.authority import TOO_OLD, is_old
+from quorum.agents.policy.authority import TOO_OLD, is_out_of_date
 from quorum.agents.policy.rejections import Rejection
 from quorum.agents.policy.sizing import SIDE_OF
-from quorum.agents.policy.suggested_levels import FARTHEST
+from quorum.agents.policy.suggested_levels import MAX_DISTANCE_FRACTION
 from quorum.agents.risk import approvals, decisions, proposals
 from quorum.agents.risk.entries import dry_run
 from quorum.agents.state.goals import SizedLeg
@@ -65,7 +65,7 @@ def _why_invalid(desk: Desk, instrument: InstrumentState | None, request: TradeR
     """Return why a manual trade is out of date or makes no sense, or an empty string if it may be tried."""
     if instrument is None:
         return unknown_instrument_message(desk, request.instrument)
-    if is_old(request):
+    if is_out_of_date(request):
         return TOO_OLD
 
     # The operator may give the position that they saw, so that the request cannot hit another one.
@@ -116,8 +116,9 @@ def _why_entry_invalid(desk: Desk, instrument: InstrumentState, request: TradeRe
     price = instrument.market.price
     levels = {"limit": request.limit_price, "stop": request.stop_price, "take-profit": request.take_profit_price}
     for name, level in levels.items():
-        if level and abs(level - price) > FARTHEST * price:
-            return f"the {name} {level:g} is over {FARTHEST:.0%} away from the price {price:g}; give a nearer one"
+        if level and abs(level - price) > MAX_DISTANCE_FRACTION * price:
+            max_distance = f"{MAX_DISTANCE_FRACTION:.0%}"
+            return f"the {name} {level:g} is over {max_distance} away from the price {price:g}; give a nearer one"
     return ""
 
 

@@ -4,7 +4,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.policy.authority import TOO_OLD, is_old
+from quorum.agents.policy.authority import TOO_OLD, is_out_of_date
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested
 
@@ -41,7 +41,7 @@ def _why_not_unlockable(desk: Desk, instrument: InstrumentState | None, command:
     """Return why an operator cannot let the strategy re-enter an instrument, or an empty string if they can."""
     if instrument is None:
         return unknown_instrument_message(desk, command.instrument)
-    if is_old(command):  # it could lift the lock of a later stop
+    if is_out_of_date(command):  # it could lift the lock of a later stop
         return TOO_OLD
     if instrument.goal.is_manual:
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
@@ -68,7 +68,7 @@ def write_off(desk: Desk, command: WriteOffRequested) -> None:
         desk.refuse(unknown_instrument_message(desk, name))
     elif not desk.book.accounts:
         desk.refuse(f"the book trades on paper; send one more price of {name} to close it there")
-    elif is_old(command):  # it could hit a position that was opened since
+    elif is_out_of_date(command):  # it could hit a position that was opened since
         desk.refuse(f"nothing was written off: {TOO_OLD}")
     else:
         # Otherwise an entry would open the position again.

@@ -42,11 +42,13 @@ COMMANDS: dict[type[Event], Callable[[Desk, Any], None]] = {
 """The one function that carries out each command."""
 
 
-def is_allowed(desk: Desk, command: Command) -> bool:
-    """Return whether an operator's command is authorized, and raise a critical alert if it is not.
+def authorize(desk: Desk, command: Command) -> bool:
+    """Accept an operator's command and use up its signature, or refuse it with an alert. Return whether it is accepted.
 
     A book that lists operators accepts only commands that one of them has signed, and each command only once.
     """
-    if reason := desk.authority.refuse(desk.book, command):
+    if reason := desk.authority.why_refused(desk.book, command):
         desk.refuse(f"{type(command).__name__} in the name of {command.operator} has no effect: {reason}", "critical")
-    return not reason
+        return False
+    desk.authority.remember(command)
+    return True

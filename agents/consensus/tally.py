@@ -18,7 +18,7 @@ from quorum.agents import agenda
 from quorum.agents.consensus.weights import agreed_weights, feasible_weights
 from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
-from quorum.agents.policy.suggested_levels import plausible
+from quorum.agents.policy.suggested_levels import without_implausible_levels
 from quorum.agents.rollout.trials import panel_of
 from quorum.agents.state.accuracy import EQUAL_WEIGHT, vote_weights
 from quorum.agents.state.consensus import OpenQuestion, earliest_deadline, takes_side, voting_setup
@@ -206,7 +206,7 @@ def _record_instrument_vote(desk: Desk, verdict: VerdictGiven, question: OpenQue
     checked_verdict = verdict
     ignored_levels = ""
     if action != "HOLD":
-        checked_verdict, ignored_levels = plausible(verdict, question.price, question.atr)
+        checked_verdict, ignored_levels = without_implausible_levels(verdict, question.price, question.atr)
 
     question.verdicts[verdict.model] = checked_verdict
     question.votes[verdict.model] = Vote(

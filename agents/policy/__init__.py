@@ -1,3 +1,1 @@
-"""Fixed rules that several stages and the hosts apply alike, such as who may command a book and which changes it
-takes.
-"""
+"""Fixed rules that several stages and the runners apply alike, such as who may command a book."""

@@ -1,4 +1,4 @@
-"""Why risk rejects a trade, and when the strategy proposes it again."""
+"""The reasons for which risk rejects a trade, and when the desk proposes it again."""
 
 from enum import Enum
 from typing import Literal, cast
@@ -65,11 +65,11 @@ NO_LONGER_FITS = "newer prices have left too little room"
 VETOED: Reason = "vetoed"
 """Why an entry is canceled, or no longer awaits a person, once a vote is against it."""
 MAX_LAG_NS = 5 * NS_PER_S
-"""Maximum age of a venue's price against the newest that it is compared with. In a trend, an old price looks cheap."""
+"""The most that a venue's price may lag the newest that it is compared with. In a trend, an old price looks cheap."""
 EXIT_BARS = 3
-"""Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
+"""The number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 RETRY_S = 3600
-"""Seconds until a trade is proposed again after a rejection that may pass with time."""
+"""The seconds until a trade is proposed again after a rejection that may pass with time."""
 
 
 class Rejection(msgspec.Struct, frozen=True):
@@ -80,6 +80,7 @@ class Rejection(msgspec.Struct, frozen=True):
     limit_value: str = ""
     value: str = ""
     checks: tuple[Checked, ...] = ()
+    """Every check that has failed, if `risk.log_checks` is on."""
 
 
 class When(Enum):

@@ -1,4 +1,4 @@
-"""Tells what a resume has done from the desk's answer, for the parts that keep halts of their own."""
+"""Reads the outcome of a resume from the desk's alerts, for the services and runners that also halt by themselves."""
 
 from collections.abc import Iterable
 
@@ -6,10 +6,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.operations import AlertRaised
 
 
-def has_lifted_all(resume: Event, events: Iterable[Event]) -> bool:
-    """Return whether the desk's `events` show that a resume has left nothing open.
-
-    The desk warns if it refuses a resume, or if it only ends a pause while a breaker stays open.
-    """
-    answers = (event for event in events if type(event) is AlertRaised and event.cause == resume.id)
-    return any(answer.severity == "info" for answer in answers)
+def has_lifted_all(resume: Event, desk_events: Iterable[Event]) -> bool:
+    """Return whether the desk's events show that an operator's resume has lifted all halts and reset all breakers."""
+    # The desk answers with a warning instead if it refuses a resume, or only ends a pause while a breaker stays open.
+    alerts = (event for event in desk_events if type(event) is AlertRaised and event.cause == resume.id)
+    return any(alert.severity == "info" for alert in alerts)

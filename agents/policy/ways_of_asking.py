@@ -1,22 +1,27 @@
-"""Says when two settings ask a model in the same way. A record belongs to one way of asking, and ends with it."""
+"""Says when two settings ask a model in the same way. A voter's track record ends when its way of asking changes."""
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.fields import as_name
 
-_OPERATIONAL = frozenset(
+_IGNORED_SETTINGS = frozenset(
     "latency_ms region endpoint api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch"
     " max_concurrent max_calls_per_min stream cutoff code weights prompt".split()
 )
-"""Settings of a model that do not change its answers, or that are compared by a digest."""
+"""The settings of a model that do not change its answers, or that are compared by a digest."""
 
 
-def way_of_asking(book: Book, name: str) -> tuple[object, ...]:
-    """Return what a voter's calls depend on: the model with its settings, role and inputs, its prompt, the horizon."""
-    model = book.models.get(name)
-    prompt = book.own_prompt(name) or book.analysts.prompt
+def way_of_asking(book: Book, voter_name: str) -> tuple[object, ...]:
+    """Return all that a voter's calls depend on, for comparison: its model, prompt, inputs and horizon.
+
+    Calls can be scored together only while this value stays equal.
+    """
+    model = book.models.get(voter_name)
+    prompt = book.own_prompt(voter_name) or book.analysts.prompt
+
+    # A voter without a model is a program of the user's, which may read the prompt too.
     reads_prompt = model is None or model.reads_prompt
-    wording = prompt.digest if prompt and reads_prompt else ""
-    return _steering(book, name), wording, book.analysts.mask, book.features.bar_s, horizon_min(book)
+    prompt_digest = prompt.digest if prompt and reads_prompt else ""
+    return _model_settings(book, voter_name), prompt_digest, book.analysts.mask, book.features.bar_s, horizon_min(book)
 
 
 def horizon_min(book: Book) -> int:
@@ -24,17 +29,19 @@ def horizon_min(book: Book) -> int:
     return book.analysts.every_min if book.votes_on_weights else book.strategy.bias_ttl_min
 
 
-def version_of(book: Book, name: str) -> str:
+def version_of(book: Book, model_name: str) -> str:
     """Return what identifies a model: the digest of its file, or else its provider's name for it, or its kind."""
-    model = book.models.get(name)
+    model = book.models.get(model_name)
     if model is None:  # a program of the user's answers for it
-        return name
+        return model_name
     return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
 
 
-def _steering(book: Book, name: str) -> object:
-    """Return the settings that a model's answers depend on, with those of the models that it calls."""
-    if (model := book.models.get(name)) is None:
-        return name
-    own = [getattr(model, field) for field in model.__struct_fields__ if field not in _OPERATIONAL]
-    return version_of(book, name), own, [_steering(book, each) for each in model.uses]
+def _model_settings(book: Book, model_name: str) -> object:
+    """Return the settings that a model's answers depend on, with those of the models that it uses, for comparison."""
+    model = book.models.get(model_name)
+    if model is None:  # a program of the user's answers for it
+        return model_name
+    settings = [getattr(model, field) for field in model.__struct_fields__ if field not in _IGNORED_SETTINGS]
+    used_models = [_model_settings(book, used_name) for used_name in model.uses]
+    return version_of(book, model_name), settings, used_models

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from quorum.agents.desk import Desk
-from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving
+from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving_changes
 from quorum.agents.running import outstanding_by_instrument, withdrawable_cash
 from quorum.agents.settings import strategy_settings, with_new_settings
 from quorum.schemas.book.book import Book
@@ -67,7 +67,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
 
 def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
     """Yield what becomes of each limit that a command has set."""
-    kept = surviving(desk.book.risk, after.risk, desk.changed_limits)
+    kept = surviving_changes(desk.book.risk, after.risk, desk.changed_limits)
     for name, value in desk.changed_limits.items():
         fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
         yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"

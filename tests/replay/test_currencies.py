@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.policy.setting_changes import Outstanding, _money_refusal, change_refusal
+from quorum.agents.policy.setting_changes import Outstanding, _currency_refusal, change_refusal
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.currencies import pair_of
@@ -77,8 +77,10 @@ def test_an_old_rate_opens_nothing_and_is_said(tmp_path: Path) -> None:
 
 def test_a_running_book_keeps_its_rates_and_a_real_account_has_one_currency() -> None:
     book = parse_book({"name": "b", "instruments": [YEN, SONY]})
-    assert "converted by USD/JPY@fx" in _money_refusal(book, parse_book({"name": "b", "instruments": [{"id": "A@x"}]}))
-    assert _money_refusal(book, replace(book, foreign_cash="borrow")).startswith("foreign_cash:")
+    assert "converted by USD/JPY@fx" in _currency_refusal(
+        book, parse_book({"name": "b", "instruments": [{"id": "A@x"}]})
+    )
+    assert _currency_refusal(book, replace(book, foreign_cash="borrow")).startswith("foreign_cash:")
     with_swaps = replace(book, venue=replace(book.venue, swap_long_pct=-1))
     assert "swaps" in change_refusal(book, with_swaps, {"SONY@x": Outstanding(orders=1)}, book.cash)
     assert not change_refusal(book, with_swaps, {}, book.cash)

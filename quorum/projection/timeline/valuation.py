@@ -7,7 +7,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from quorum.agents.breakers.windows import fall_pct
-from quorum.agents.policy.setting_changes import permitted, surviving
+from quorum.agents.policy.setting_changes import permitted_changes, surviving_changes
 from quorum.agents.state.consensus import is_voided, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.ledger.margin import MarkedPosition, liquidation_price
@@ -287,7 +287,7 @@ class Valuation:
         self._questions = {id: each for id, each in self._questions.items() if each.instrument in voted_on}
         if before.strategy.rule != self.book.strategy.rule:
             self._wanted.clear()
-        self._limits = surviving(before.risk, self.book.risk, permitted(self.book.risk, self._limits))
+        self._limits = surviving_changes(before.risk, self.book.risk, permitted_changes(self.book.risk, self._limits))
 
     def on_rules_changed(self, event: control.RulesChanged) -> None:
         self._limits |= {name: value for name, value in event.changes.items() if hasattr(self.book.risk, name)}

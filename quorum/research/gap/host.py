@@ -11,7 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.commands import manual_trades
-from quorum.agents.commands.stage import is_allowed
+from quorum.agents.commands.stage import authorize
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER
@@ -208,7 +208,7 @@ class GapHost(Backtest):
         # The signature covers the live id, so it is checked before the id is replaced.
         desk.events = []
         advance_to(desk, command)
-        if is_allowed(desk, command):
+        if authorize(desk, command):
             manual_trades.on_answer(desk, replace(command, confirmation=own))
         return desk.events
 

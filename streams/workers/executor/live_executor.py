@@ -174,7 +174,7 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     sent_at = min(now, written_at)
     is_recent = sent_at - MAX_AGE_NS <= command.occurred_at <= sent_at + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
-    is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=sent_at))
+    is_obeyed = is_recent and is_for_here and not Authority().why_refused(book, replace(command, observed_at=sent_at))
     if not is_obeyed:
         return None
 

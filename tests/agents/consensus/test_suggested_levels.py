@@ -4,7 +4,7 @@ from typing import Literal
 
 import pytest
 
-from quorum.agents.policy.suggested_levels import plausible
+from quorum.agents.policy.suggested_levels import without_implausible_levels
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.support.agents.builders import BTC, make_input
 
@@ -36,6 +36,6 @@ def test_an_implausible_stop_or_target_is_ignored_with_a_reason(
     vote = make_input(
         VerdictGiven, 0, BTC, question="q", instrument=BTC, model="m", action=action, confidence=0.5, **levels
     )
-    found, ignored = plausible(vote, PRICE, ATR)
+    found, ignored = without_implausible_levels(vote, PRICE, ATR)
     assert (found.stop_price, found.target_price) == expected
     assert ignored == why

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from quorum.agents.commands.stage import is_allowed
+from quorum.agents.commands.stage import authorize
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.recent_ids import RecentInputs
@@ -155,8 +155,8 @@ def test_a_confirm_only_key_answers_trades_and_nothing_else() -> None:
     assert book.desk is not None
     for n, kind in enumerate((TradeConfirmed, TradeDeclined)):
         answer = make_input(kind, n + 2, BOOK.name, operator="ann", confirmation="c")
-        assert not is_allowed(book.desk, sign(answer, EVE))
-        assert is_allowed(book.desk, sign(answer))
+        assert not authorize(book.desk, sign(answer, EVE))
+        assert authorize(book.desk, sign(answer))
 
 
 def test_a_book_needs_one_key_that_is_not_confirm_only() -> None:

@@ -9,7 +9,7 @@ from quorum.agents.policy.setting_changes import (
     Outstanding,
     change_refusal,
     differences,
-    misnamed,
+    name_refusal,
     retirement_refusal,
     sharing_refusal,
 )
@@ -84,8 +84,8 @@ def test_refuses_to_change_the_books_currency_or_name() -> None:
     assert change_refusal(book, make_book(currency="USDT"), {}, FREE) == (
         "currency: cash and positions are in USD; retire the book and begin one in USDT"
     )
-    assert misnamed("book", book) == ""
-    assert misnamed("other", book) == "name: these are settings of book, sent to other; a book keeps its name"
+    assert name_refusal("book", book) == ""
+    assert name_refusal("other", book) == "name: these are settings of book, sent to other; a book keeps its name"
 
 
 def test_refuses_to_retire_a_book_with_open_positions_or_orders() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.commands.stage import is_allowed
+from quorum.agents.commands.stage import authorize
 from quorum.agents.running import RunningBook
 from quorum.agents.step import advance_to
 from quorum.market.frame import Frame
@@ -297,7 +297,7 @@ def _only_noted(snapshot: bytes, request: Command) -> bytes:
     running.restore(snapshot)
     assert running.desk
     advance_to(running.desk, request)
-    is_allowed(running.desk, request)  # a signature is used up either way
+    authorize(running.desk, request)  # a signature is used up either way
     return running.snapshot()
 
 

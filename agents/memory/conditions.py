@@ -1,7 +1,4 @@
-"""Labels an entry with its market conditions.
-
-A lesson, a learned rule against losing entries, refers to these labels.
-"""
+"""Labels an entry with its market conditions, such as `regime=calm`. Lessons refer to these labels."""
 
 from quorum.agents.memory.history import PastTrade
 from quorum.agents.memory.search import TradeCase
@@ -16,7 +13,7 @@ def conditions_of(side: str, situation: Situation) -> Conditions:
         f"side={side}",
         f"regime={situation.regime}",
         f"weekday={WEEKDAYS[situation.weekday]}",
-        f"hours={HOUR_BLOCKS[situation.hour // 4]}",
+        f"hours={HOUR_BLOCKS[situation.hour // 4]}",  # a block of four hours
         f"hour={situation.hour:02}",
         *[f"pattern={pattern}" for pattern in situation.patterns],
         *[f"model={model}" for model in situation.models],

@@ -9,15 +9,18 @@ from numpy.typing import NDArray
 from quorum.market.frame import Ints
 
 
-def nearest(columns: NDArray[np.int8], lo: int, hi: int, query: NDArray[np.int8], most: int, within: int) -> Ints:
-    """Find the `most` vectors nearest to `query` among `columns[:, lo:hi]`, where each column is one vector.
+def nearest(
+    columns: NDArray[np.int8], start: int, end: int, query: NDArray[np.int8], max_count: int, max_squared_distance: int
+) -> Ints:
+    """Find the vectors nearest to `query` among `columns[:, start:end]`, where each column is one vector.
 
-    Return rows of (column index, squared distance), nearest first; in a tie, the later column comes first. Vectors
-    whose squared distance is above `within` are left out.
+    Return rows of (column index, squared distance), nearest first. In a tie, the later column comes first.
     """
-    gaps = columns[:, lo:hi].astype(np.int32) - query[:, None]
-    squared = (gaps * gaps).sum(axis=0)
+    differences = columns[:, start:end].astype(np.int32) - query[:, None]
+    squared_distances = (differences * differences).sum(axis=0)
+
     # The indices are reversed, so that the stable sort puts the later of two equal ones first.
-    near = np.flatnonzero(squared <= within)[::-1]
-    near = near[squared[near].argsort(kind="stable")[:most]]
-    return np.column_stack((lo + near, squared[near]))
+    in_range = np.flatnonzero(squared_distances <= max_squared_distance)[::-1]
+    by_distance = squared_distances[in_range].argsort(kind="stable")
+    closest = in_range[by_distance[:max_count]]
+    return np.column_stack((start + closest, squared_distances[closest]))

@@ -1,4 +1,9 @@
-"""Compares the present with the book's closed trades, to show them to the voters and to judge an entry by them."""
+"""Compares the present with the book's closed trades, to show them to the voters and to judge an entry by them.
+
+A *situation* describes the market at an entry. The settings `rag` say which past situations count as similar.
+"""
+
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -8,10 +13,9 @@ from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import count_and_mean_sentiment, newest_texts
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.conditions import conditions_of
-from quorum.agents.memory.history import TradeHistory
+from quorum.agents.memory.history import TradeHistory, weighted_win_rate
 from quorum.agents.memory.search import matches
-from quorum.agents.memory.similar import similar, win_rate
-from quorum.agents.memory.situation import patterns_of, vector_of
+from quorum.agents.memory.situation import patterns_of, situation_vector
 from quorum.agents.policy.rejections import Rejection
 from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_DAY
@@ -22,109 +26,134 @@ from quorum.schemas.events.trades import Neighbour, Situation
 from quorum.schemas.events.verdicts import PricePart
 
 
+class MemoryCheck(NamedTuple):
+    """The result of checking an entry against the book's past trades and lessons."""
+
+    rejection: Rejection | None
+    passed: list[Checked]
+    """The entry has met these limits, up to the one that rejects it."""
+
+
 def history_of(desk: Desk) -> TradeHistory:
     """Return the book's recent closed trades, in the form that can be searched for similar entries."""
-    return desk.derived(_history)
+    return desk.derived(_build_history)
 
 
-def _history(desk: Desk) -> TradeHistory:
-    return TradeHistory(desk.memory.closed, (desk.book.rag or RagSettings()).max_trades)
+def _build_history(desk: Desk) -> TradeHistory:
+    rag = desk.book.rag or RagSettings()
+    return TradeHistory(desk.memory.closed, rag.max_trades)
 
 
 def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Describe the current market for a proposed entry, so that it can be compared with past trades."""
     name = instrument.primary.name
     market = instrument.primary.market
-    now = desk.now
-    vote = current_vote(desk, instrument)
     regime = regime_of(market)
     texts = newest_texts(desk, name)
+    text_count, sentiment = count_and_mean_sentiment(desk, name)
+
+    consensus = current_vote(desk, instrument)
+    votes = consensus.votes if consensus else ()
+    models_in_favor = sorted(vote.model for vote in votes if SIDES[vote.action] == side)
+
+    utc_day, time_of_day_ns = divmod(desk.now, NS_PER_DAY)
     return Situation(
         regime=regime,
-        hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
-        weekday=weekday_of(now // NS_PER_DAY),
-        models=tuple(sorted(each.model for each in vote.votes if SIDES[each.action] == side)) if vote else (),
+        hour=time_of_day_ns * 24 // NS_PER_DAY,
+        weekday=weekday_of(utc_day),
+        models=tuple(models_in_favor),
         patterns=patterns_of(side, market),
-        vector=vector_of(side, market, regime, count_and_mean_sentiment(desk, name), texts),
+        vector=situation_vector(side, market, regime, text_count, sentiment, texts),
     )
 
 
 def similar_trades(desk: Desk, instrument: InstrumentState, side: int) -> tuple[Neighbour, ...]:
-    """Return the closed trades that are most similar to an entry, nearest first."""
+    """Return the closed trades that are most similar to an entry that would be made now, nearest first."""
     vector = situation_now(desk, instrument, side).vector
-    return similar(history_of(desk), vector, desk.now, desk.book.rag or RagSettings())
+    return history_of(desk).most_similar(vector, desk.now, desk.book.rag or RagSettings())
 
 
 def with_similar_trades(desk: Desk, instrument: InstrumentState, price: PricePart) -> PricePart:
     """Return a prompt's price section with the past trades added that most resemble a long and a short entry now."""
-    longs, shorts = (similar_trades(desk, instrument, side) for side in (1, -1))
+    longs = similar_trades(desk, instrument, side=1)
+    shorts = similar_trades(desk, instrument, side=-1)
     return replace(price, similar_longs=longs, similar_shorts=shorts)
 
 
 def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether an instrument has no position, and too few similar past trades for an entry to be allowed."""
+    """Return whether a vote could change nothing: there is no position, and too few similar trades to allow one."""
     rag = desk.book.rag or RagSettings()
-    if _is_gathering(desk, rag):
+    if _allows_unfamiliar_entries(history_of(desk), rag, desk.now):
         return False
-    if any(each.position_with_entries(1) or each.position_with_entries(-1) for each in instrument.listings):
-        return False
+
+    # A vote could still close a position, or cancel a working entry.
+    for listing in instrument.listings:
+        if listing.position_with_entries(1) or listing.position_with_entries(-1):
+            return False
     return all(len(similar_trades(desk, instrument, side)) < rag.min_similar_trades for side in (1, -1))
 
 
-def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
-    """Return whether unfamiliar entries are allowed: by the settings, or while the book has too few recent trades."""
-    known = history_of(desk).count_since(desk.now - int(rag.max_age_days * NS_PER_DAY))
-    return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
+def _allows_unfamiliar_entries(history: TradeHistory, rag: RagSettings, now: int) -> bool:
+    """Return whether an entry is allowed even if few past trades are similar to it."""
+    if not rag.holds_unfamiliar:
+        return True
+    # A book with few trades could never gather more if it rejected every unfamiliar entry.
+    recent_trade_count = history.count_since(now - int(rag.max_age_days * NS_PER_DAY))
+    return recent_trade_count < (rag.first_trades or 0)
 
 
-def check_entry(desk: Desk, instrument: InstrumentState, side: int) -> tuple[Rejection | None, list[Checked]]:
-    """Check a new position against similar past trades, and against the lessons about losing entries.
-
-    Return a rejection if they argue against it, and the checks that it has passed.
-    """
-    passed: list[Checked] = []
+def check_entry(desk: Desk, instrument: InstrumentState, side: int) -> MemoryCheck:
+    """Check whether similar past trades, or a lesson learned from losing entries, argue against a new position."""
     situation = _situation_when_proposed(desk, instrument, side)
-    if rag := desk.book.rag:
-        neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
-        rate = win_rate(neighbours, rag)
+    check = MemoryCheck(None, [])
+    if desk.book.rag:
+        check = _check_similar_trades(history_of(desk), situation, desk.book.rag, desk.now)
+    if check.rejection is None and desk.book.lessons.is_on:
+        return MemoryCheck(_rejection_by_lesson(desk, situation, side), check.passed)
+    return check
 
-        # A book without enough trades could never gather them if it refused every unfamiliar entry.
-        if not _is_gathering(desk, rag):
-            limit = "rag.min_similar_trades"
-            least = str(rag.min_similar_trades)
-            count = str(len(neighbours))
-            if rate is None:
-                return Rejection("too few similar trades", limit, least, count), passed
-            passed.append(Checked(limit=limit, limit_value=least, value=count))
 
-        if rate is not None:
-            limit = "rag.min_weighted_win_rate"
-            least = str(rag.min_weighted_win_rate)
-            if rate < rag.min_weighted_win_rate:
-                return Rejection("similar trades lost", limit, least, str(rate)), passed
-            passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
+def _check_similar_trades(history: TradeHistory, situation: Situation, rag: RagSettings, now: int) -> MemoryCheck:
+    """Check that enough past trades began in a situation like an entry's, and that they won often enough."""
+    neighbours = history.most_similar(situation.vector, now, rag)
+    win_rate = weighted_win_rate(neighbours, rag.min_similar_trades)  # None if they are too few
+    passed: list[Checked] = []
 
-    rejection = _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
-    return rejection, passed
+    if not _allows_unfamiliar_entries(history, rag, now):
+        limit = "rag.min_similar_trades"
+        minimum = str(rag.min_similar_trades)
+        count = str(len(neighbours))
+        if win_rate is None:
+            return MemoryCheck(Rejection("too few similar trades", limit, minimum, count), passed)
+        passed.append(Checked(limit=limit, limit_value=minimum, value=count))
+
+    if win_rate is not None:
+        limit = "rag.min_weighted_win_rate"
+        minimum = str(rag.min_weighted_win_rate)
+        if win_rate < rag.min_weighted_win_rate:
+            return MemoryCheck(Rejection("similar trades lost", limit, minimum, str(win_rate)), passed)
+        passed.append(Checked(limit=limit, limit_value=minimum, value=str(win_rate)))
+    return MemoryCheck(None, passed)
 
 
 def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
-    """Return the situation in which an entry was put to a person for confirmation, or else the present one."""
-    for asked in instrument.pending.confirmations:
-        if asked.leg_key.side == side and (opening := desk.memory.pending.get(asked.proposal_id)):
-            return opening.situation
+    """Return the market situation in which an entry was put to a person for confirmation, or else the present one."""
+    for confirmation in instrument.pending.confirmations:
+        record = desk.memory.unfilled_entries.get(confirmation.proposal_id)
+        if record and confirmation.leg_key.side == side:
+            return record.situation
     return situation_now(desk, instrument, side)
 
 
-def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Rejection | None:
-    """Return a denial if an entry matches `lessons.avoid`, or a learned lesson that is in force."""
-    present = conditions_of("long" if side > 0 else "short", situation)
-    lessons = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
-    for key, lesson in desk.memory.lessons.lessons.items():
+def _rejection_by_lesson(desk: Desk, situation: Situation, side: int) -> Rejection | None:
+    """Return a rejection if an entry's conditions match `lessons.avoid`, or a learned lesson that is in force."""
+    blocks = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
+    for lesson_id, lesson in desk.memory.lessons.open_lessons.items():
         if lesson.status == "in force":
-            lessons.append((f"lesson {key}", lesson.proposal.conditions))
+            blocks.append((f"lesson {lesson_id}", lesson.proposal.conditions))
 
-    for name, conditions in lessons:
-        if matches(conditions, present):
-            return Rejection("losing pattern", name, value=name_of(conditions))
+    entry_conditions = conditions_of("long" if side > 0 else "short", situation)
+    for limit_name, blocked_conditions in blocks:
+        if matches(blocked_conditions, entry_conditions):
+            return Rejection("losing pattern", limit_name, value=name_of(blocked_conditions))
     return None

@@ -19,20 +19,20 @@ __all__ = ["on_event", "on_round_trip", "on_settings", "on_timer"]
 
 
 def on_event(desk: Desk, event: Event) -> None:
-    """Take a fill that has been booked, or an operator's command about lessons."""
+    """Record a fill in the memory of trades, or carry out an operator's command about learned lessons."""
     match event:
         case OrderFilled():
-            trades.note_fill(desk, desk.instruments[event.key], event.order)
+            trades.record_fill(desk, desk.instruments[event.key], event.order)
         case ReviewRequested():
-            lessons.review_now(desk)
+            lessons.review_on_request(desk)
         case LessonApproved():
             lessons.approve(desk, event)
         case LessonDismissed():
             lessons.dismiss(desk, event)
 
 
-def on_settings(desk: Desk, old: Book) -> None:
+def on_settings(desk: Desk, old_book: Book) -> None:
     """Forget the closed trades if the new settings have no use for them, and adapt the lessons."""
     if not desk.keeps_trades:
         desk.memory = Memory(lessons=desk.memory.lessons)
-    lessons.adapt(desk, old)
+    lessons.on_settings(desk, old_book)

@@ -10,11 +10,15 @@ LESSON_EVENTS: tuple[type[LessonEvent], ...] = (LessonProposed, LessonApplied, L
 
 
 def lessons_in(events: Iterable[LessonEvent]) -> list[Lesson]:
-    """Return the lessons that a log proposes, each with its last status, oldest first."""
-    lessons: dict[str, Lesson] = {}
+    """Return the lessons (learned blocks on losing entries) that a log proposes, each with its last status."""
+    lessons_by_id: dict[str, Lesson] = {}
     for event in events:
         if isinstance(event, LessonProposed):
-            lessons[event.id] = Lesson(event)
-        elif event.lesson in lessons:
-            lessons[event.lesson].status = event.reason if isinstance(event, LessonEnded) else "in force"
-    return list(lessons.values())
+            lessons_by_id[event.id] = Lesson(event)
+            continue
+
+        lesson = lessons_by_id.get(event.lesson)
+        if lesson is None:  # it was proposed before these events
+            continue
+        lesson.status = event.reason if isinstance(event, LessonEnded) else "in force"
+    return list(lessons_by_id.values())

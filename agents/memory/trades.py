@@ -9,70 +9,79 @@ from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory import lessons
+from quorum.agents.memory.history import weighted_win_rate
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
-from quorum.agents.memory.similar import win_rate
-from quorum.agents.state.memory import Opening
+from quorum.agents.state.memory import TradeRecord
 from quorum.ledger.money import ZERO, plain
 from quorum.ledger.order_states import SIGN
 from quorum.ledger.rates import converted
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 
-MAX_PENDING = 256
-"""Maximum number of unfilled entries to keep besides one for each instrument."""
+MAX_UNFILLED_ENTRIES = 256
+"""At most this many unfilled entries are remembered, besides one for each instrument."""
 
 
-def show_recalled(desk: Desk, instrument: InstrumentState, side: int, proposal: str) -> None:
-    """Log the similar past trades that were used to judge a proposed entry."""
-    if rag := desk.book.rag:
-        name = instrument.name
-        found = similar_trades(desk, instrument, side)
-        desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
+def emit_similar_trades(desk: Desk, instrument: InstrumentState, side: int, proposal_id: str) -> None:
+    """Log the similar past trades that were used to judge a proposed entry, if the book looks for such trades."""
+    rag = desk.book.rag
+    if not rag:
+        return
+    neighbours = similar_trades(desk, instrument, side)
+    win_rate = weighted_win_rate(neighbours, rag.min_similar_trades)
+    name = instrument.name
+    desk.emit(TradesRecalled, name, proposal_id, instrument=name, neighbours=neighbours, win_rate=win_rate)
 
 
-def note_proposal(desk: Desk, instrument: InstrumentState, side: int, proposal: str) -> None:
+def record_proposal(desk: Desk, instrument: InstrumentState, side: int, proposal_id: str) -> None:
     """Store the market conditions at the time an entry is proposed, since a person may confirm it much later."""
-    pending = desk.memory.pending
-    if proposal not in pending:
-        pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, instrument, side))
-    if len(pending) > MAX_PENDING + len(desk.instrument_list):
-        del pending[next(iter(pending))]
+    unfilled = desk.memory.unfilled_entries
+    if proposal_id not in unfilled:
+        unfilled[proposal_id] = TradeRecord(proposal_id=proposal_id, situation=situation_now(desk, instrument, side))
+
+    # Nothing else removes an entry that never fills, so the oldest makes room.
+    if len(unfilled) > MAX_UNFILLED_ENTRIES + len(desk.instrument_list):
+        oldest_id = next(iter(unfilled))
+        del unfilled[oldest_id]
 
 
-def note_approval(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> None:
+def record_approval(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> None:
     """Store the market conditions of an approved entry until it fills, for the memory of past trades."""
-    note_proposal(desk, instrument, SIGN[approval.side], approval.proposal)
+    record_proposal(desk, instrument, SIGN[approval.side], approval.proposal)
     # A fill names its approval and not its proposal, so the entry is now kept under that id.
-    desk.memory.pending[approval.id] = desk.memory.pending.pop(approval.proposal)
+    unfilled = desk.memory.unfilled_entries
+    unfilled[approval.id] = unfilled.pop(approval.proposal)
 
 
-def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
-    """Start recording a trade at its entry's first fill, and update its cost at later fills.
-
-    A late fill of the same entry order does not start a second record.
-    """
-    lot = instrument.orders.lots.get(order)
-    if not (lot and lot.quantity):
+def record_fill(desk: Desk, instrument: InstrumentState, order_id: str) -> None:
+    """Start the memory's record of a trade at its first entry fill, and update its peak cost at each later one."""
+    # Only an entry order has a lot. If exits have already closed that, a late fill has nothing to record.
+    lot = instrument.orders.lots.get(order_id)
+    if lot is None or not lot.quantity:
         return
 
-    # Only an entry that makes up the whole position begins a trade.
-    approved = desk.memory.pending.pop(lot.approval_id, None)
-    opening = desk.memory.open.get(instrument.name)
-    if not opening and lot.quantity == instrument.position_on(lot.side):
-        opening = approved
-    if not opening:
-        return
+    memory = desk.memory
+    approved_entry = memory.unfilled_entries.pop(lot.approval_id, None)
+    trade = memory.open_trades.get(instrument.name)
+    if trade is None:
+        # An entry that adds to an unrecorded position cannot tell in what situation that trade began.
+        is_whole_position = lot.quantity == instrument.position_on(lot.side)
+        if approved_entry is None or not is_whole_position:
+            return
+        trade = approved_entry
+        memory.open_trades[instrument.name] = trade
+    if trade.opened_at == 0:
+        trade.opened_at = desk.now
 
-    desk.memory.open[instrument.name] = opening
-    opening.opened_at = opening.opened_at or desk.now
-    # The trade's return is measured against the largest cost that its position has had.
+    # The trade's return will be measured against the largest cost that its position has had.
     cost = abs(converted(instrument.position.cost, valuation.exchange_rate(desk, instrument)))
-    opening.notional = max(opening.notional, cost)
+    trade.peak_cost = max(trade.peak_cost, cost)
 
 
 def on_round_trip(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> None:
-    """Add a finished round trip and its result to the memory of past trades."""
-    if (opening := desk.memory.open.pop(instrument.name, None)) is None:
+    """Emit a trade that has just closed, and add it with its result to the memory of past trades."""
+    record = desk.memory.open_trades.pop(instrument.name, None)
+    if record is None:  # the position began without a proposal, or before the book kept its trades
         return
 
     trade = desk.emit(
@@ -82,19 +91,19 @@ def on_round_trip(desk: Desk, instrument: InstrumentState, side: int, pnl: Decim
         instrument=instrument.name,
         number=desk.memory.closed.count + 1,
         side="long" if side > 0 else "short",
-        proposal=opening.proposal,
-        opened_at=opening.opened_at,
+        proposal=record.proposal_id,
+        opened_at=record.opened_at,
         pnl=plain(pnl),
-        return_pct=100.0 * float(pnl) / float(opening.notional) if opening.notional else 0.0,
-        situation=opening.situation,
+        return_pct=100.0 * float(pnl) / float(record.peak_cost) if record.peak_cost else 0.0,
+        situation=record.situation,
     )
     history_of(desk).add(trade)
 
     totals = desk.memory.totals
     if pnl > ZERO:
-        totals.wins = totals.wins + 1
-        totals.won_pct = totals.won_pct + trade.return_pct
+        totals.wins += 1
+        totals.won_pct += trade.return_pct
     else:
-        totals.losses = totals.losses + 1
-        totals.lost_pct = totals.lost_pct - trade.return_pct
-    lessons.schedule_review(desk)
+        totals.losses += 1
+        totals.lost_pct -= trade.return_pct  # the losses are summed as a positive number
+    lessons.count_closed_trade(desk.memory.lessons, desk.book.lessons, desk.now)

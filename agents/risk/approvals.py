@@ -297,7 +297,7 @@ def _propose_to_person(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> No
     instrument = entry.instrument
     proposal_id = proposals.propose_entry(desk, entry)
     if desk.keeps_trades:
-        trades.note_proposal(desk, instrument, entry.leg.side, proposal_id)
+        trades.record_proposal(desk, instrument, entry.leg.side, proposal_id)
     confirmation = ask_person(desk, instrument, entry.leg, size.quantity, size.unit_value, proposal_id)
     instrument.pending.confirmations.append(confirmation)
 

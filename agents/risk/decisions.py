@@ -102,7 +102,7 @@ def approve_entry(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> TradeAp
         expires_at=_order_expiry(desk, entry, sent_at, has_collar=bool(worst_price)),
     )
     if desk.keeps_trades:
-        trades.note_approval(desk, instrument, approval)
+        trades.record_approval(desk, instrument, approval)
     return approval
 
 

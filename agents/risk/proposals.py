@@ -65,7 +65,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
         needs_confirmation=needs_confirmation,
     )
     if desk.keeps_trades and not is_add:
-        trades.show_recalled(desk, instrument, params.side, proposal.id)
+        trades.emit_similar_trades(desk, instrument, params.side, proposal.id)
     entry.proposal_id = proposal.id
     return proposal.id
 

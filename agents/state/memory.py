@@ -1,7 +1,10 @@
-"""The state of the trade memory: closed trades, and the lessons learned from them."""
+"""The state of the trade memory: closed trades, and the lessons learned from them.
+
+A *lesson* blocks a kind of entry that has lost repeatedly. A *situation* describes the market at an entry.
+"""
 
 from decimal import Decimal
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 import numpy as np
@@ -14,10 +17,10 @@ from quorum.schemas.events.lessons import Ending, LessonProposed
 from quorum.schemas.events.trades import Direction, Situation
 from quorum.schemas.fields import Regime
 
-MEANING = 12
-"""Number of principal components of the texts' meaning."""
-DIMENSIONS = 12 + MEANING
-FACTS = np.dtype(
+TEXT_DIMENSIONS = 12
+"""A situation's vector ends with this many principal components of the texts' meaning."""
+DIMENSIONS = 12 + TEXT_DIMENSIONS
+TRADE_ROW = np.dtype(
     [
         ("opened_at", "<i8"),
         ("closed_at", "<i8"),
@@ -28,19 +31,20 @@ FACTS = np.dtype(
         ("weekday", "u1"),
     ]
 )
+"""The numbers that are stored for a closed trade. `labels` is an index into `StoredTrades.labels`."""
 Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
-"""Instrument, side, regime, models and patterns."""
+"""A trade's instrument, side, regime, models and patterns."""
 
 
 class StoredTrades(msgspec.Struct, kw_only=True):
-    """The arrays in which the history of closed trades is saved."""
+    """The arrays in which the history of closed trades is saved, oldest first."""
 
     count: int = 0
-    """Number of trades ever added."""
-    facts: np.ndarray = msgspec.field(default_factory=lambda: np.zeros(0, FACTS))
-    vectors: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, DIMENSIONS), np.int8))
+    """This many trades were ever added, including those that have been dropped."""
+    rows: np.ndarray = field(default_factory=lambda: np.zeros(0, TRADE_ROW), name="facts")
+    vectors: np.ndarray = field(default_factory=lambda: np.zeros((0, DIMENSIONS), np.int8))
     labels: list[Labels] = []
-    """Each combination once. `facts` refers to them by index."""
+    """Each combination of labels is stored once."""
 
 
 class Lesson(msgspec.Struct):
@@ -61,46 +65,49 @@ class Totals(msgspec.Struct, kw_only=True):
     wins: int = 0
     losses: int = 0
     won_pct: float = 0.0
-    """Sum of the winners' returns."""
+    """This is the sum of the winners' returns."""
     lost_pct: float = 0.0
-    """Sum of the losers' returns, as a positive number."""
+    """This is the sum of the losers' returns, as a positive number."""
 
 
-class Opening(msgspec.Struct, kw_only=True):
-    """The proposal, market conditions, time and size with which a trade was opened."""
+class TradeRecord(msgspec.Struct, kw_only=True):
+    """What is known of a trade before it closes: its proposal, the market's situation then, its time and its size."""
 
-    proposal: str
+    proposal_id: str = field(name="proposal")
     situation: Situation
     opened_at: int = 0
-    notional: Decimal = ZERO
-    """Largest cost of the position so far."""
+    peak_cost: Decimal = field(default=ZERO, name="notional")
+    """This is the largest cost that the position has had so far, in the book's currency."""
+
+
+class Dismissal(NamedTuple):
+    """The conditions of a lesson that an operator has dismissed. They are not proposed again before `expires_at`."""
+
+    expires_at: int
+    conditions: Conditions
 
 
 class LessonsState(Timed, kw_only=True):
-    """The open and the dismissed lessons (blocks on losing kinds of entries).
+    """The open and the dismissed lessons. Its timer is set for the next review of closed trades, or the next expiry."""
 
-    `due` is the time of the next review or expiry.
-    """
-
-    lessons: dict[str, Lesson] = {}
-    """Open lessons by id."""
-    dismissed: list[tuple[int, Conditions]] = []
-    """Conditions that an operator has dismissed, each with the time until which it is not proposed again."""
+    open_lessons: dict[str, Lesson] = field(default_factory=dict, name="lessons")
+    """The key is the id of the lesson's proposal."""
+    dismissed: list[Dismissal] = []
     review_at: int = NEVER
-    missing: int = 0
-    """Number of trades that must still close before the next search."""
+    trades_until_search: int = field(default=0, name="missing")
+    """This many trades must still close before the next search for losing patterns."""
 
 
 class Memory(msgspec.Struct, kw_only=True):
     """A book's memory of its trades and the market conditions at their entries. It is empty unless `book.keeps_trades`.
 
-    A trade moves from `pending` to `open` at its first fill, and to `closed` at its last.
+    A trade moves from `unfilled_entries` to `open_trades` at its first fill, and to `closed` at its last.
     """
 
-    pending: dict[str, Opening] = {}
-    """By approval, or by proposal while a person is asked."""
-    open: dict[str, Opening] = {}
-    """By instrument."""
+    unfilled_entries: dict[str, TradeRecord] = field(default_factory=dict, name="pending")
+    """The key is the id of the entry's approval, or of its proposal while a person is asked."""
+    open_trades: dict[str, TradeRecord] = field(default_factory=dict, name="open")
+    """The key is the instrument."""
     closed: StoredTrades = field(default_factory=StoredTrades)
     totals: Totals = field(default_factory=Totals)
     lessons: LessonsState = field(default_factory=LessonsState)

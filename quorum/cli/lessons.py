@@ -7,8 +7,8 @@ from typing import NamedTuple
 import orjson
 from msgspec.structs import replace
 
-from quorum.agents.memory.lessons import cases
-from quorum.agents.memory.search import TradeCase, search
+from quorum.agents.memory.lessons import trades_in_window
+from quorum.agents.memory.search import TradeCase, find_losing_patterns
 from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.books.files import load_book
@@ -74,7 +74,7 @@ def of_live(name: str) -> TradesAndLessons:
     desk = running_desk(name)
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
-    return TradesAndLessons(desk.book, cases(desk), list(desk.memory.lessons.lessons.values()))
+    return TradesAndLessons(desk.book, trades_in_window(desk), list(desk.memory.lessons.open_lessons.values()))
 
 
 def print_history(history: TradesAndLessons, *, with_rates: bool) -> None:
@@ -113,7 +113,7 @@ def print_search(history: TradesAndLessons) -> None:
     if len(cases) < settings.fewest_trades:
         _print(f"Too few trades to learn from: {len(cases):,} of {settings.fewest_trades:,}. Backtest a longer period.")
         return
-    tried, findings = search(cases, settings, settings.avoid)
+    tried, findings = find_losing_patterns(cases, settings, settings.avoid)
     _print(f"Searched the last {len(cases):,} trades under {tried:,} conditions and pairs; {len(findings)} stood out.")
     for conditions, samples, p_value, objection in findings:
         verdict = f"not proposed, because {objection}" if objection else "proposed"

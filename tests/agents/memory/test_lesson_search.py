@@ -6,7 +6,7 @@ from statistics import NormalDist
 
 import pytest
 
-from quorum.agents.memory.search import TradeCase, normal_tail, search
+from quorum.agents.memory.search import TradeCase, find_losing_patterns, normal_tail
 from quorum.schemas.book.lessons import Conditions, LessonSettings
 from tests.support.agents.builders import at
 
@@ -26,7 +26,7 @@ def history(returns: Returns, seed: int = 0) -> list[TradeCase]:
 
 
 def proposed(cases: list[TradeCase]) -> list[Conditions]:
-    return [each.conditions for each in search(cases, LessonSettings(), ())[1] if not each.objection]
+    return [each.conditions for each in find_losing_patterns(cases, LessonSettings(), ())[1] if not each.objection]
 
 
 @pytest.mark.parametrize(
@@ -55,12 +55,14 @@ def test_skewed_noise_teaches_nothing(skew: int) -> None:
 def test_later_losses_count_only_if_they_are_independent(opened_at: int) -> None:
     cases = history(lambda r, _, c: r.gauss(-3 * ("c=0" in c)))
     cases[400:] = [case._replace(opened_at=opened_at) if "c=0" in case.conditions else case for case in cases[400:]]
-    [first, *_] = search(cases, LessonSettings(), ())[1]
+    [first, *_] = find_losing_patterns(cases, LessonSettings(), ())[1]
     assert first.objection.startswith("it may be chance" if opened_at > cases[399].closed_at else "too few")
 
 
 def test_lessons_never_refuse_most_trades() -> None:
-    [first, *_] = search(history(lambda r, _, c: r.gauss(-3 * ("b=0" in c))), LessonSettings(), [("b=1",)])[1]
+    [first, *_] = find_losing_patterns(
+        history(lambda r, _, c: r.gauss(-3 * ("b=0" in c))), LessonSettings(), [("b=1",)]
+    )[1]
     assert first.objection == "lessons would refuse too many trades"
 
 

@@ -212,10 +212,12 @@ class Worker:
         return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
 
     def _gateway(self, books: Sequence[Book]) -> WorkerService:
-        from quorum.streams.workers.gateway.answering import askable
+        from quorum.streams.workers.gateway.answering import books_with_callable_models
         from quorum.streams.workers.gateway.gateway import KafkaGateway
 
-        return KafkaGateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
+        return KafkaGateway(
+            self._kafka, books_with_callable_models(books), worker=self._name, health=self._health, clock=self._clock
+        )
 
 
 class _WithStrategies(WorkerService):

@@ -121,14 +121,14 @@ def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:
             rig.host.turn()
 
     with closing(gateway.open()) as answering:
-        answering._store = verdicts.extend
+        answering._publish_events = verdicts.extend
         asked = 0
         for at, event in script(start):
             play(at, event)
             requests = rig.events(QuestionAsked)
             gateway.answer(answering, requests[asked:])
             asked = len(requests)
-            while answering._unfinished:
+            while answering._unfinished_ids:
                 answering.step()
             while verdicts:
                 play(at, verdicts.pop(0))

@@ -19,7 +19,7 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.workers.gateway.answering import Answering, askable
+from quorum.streams.workers.gateway.answering import Answering, books_with_callable_models
 from quorum.streams.workers.gateway.budgets import HISTORY_NS, ModelCall
 from quorum.streams.workers.gateway.tool_data import live_clients
 
@@ -34,7 +34,7 @@ class EmbeddedGateway(WorkerService):
         """`books` has the book, if it asks models."""
         self._log = event_log
         self._clock = clock
-        self._books = askable(books)
+        self._books = books_with_callable_models(books)
         self._since = clock() - HISTORY_NS
 
     def turns(self) -> Turns:

@@ -42,7 +42,16 @@ class ChatReply(NamedTuple):
     buttons: Buttons = ()
 
 
+class _SentCommand(NamedTuple):
+    """What became of a command, and the reply that says so."""
+
+    outcome: CommandOutcome
+    reply: ChatReply
+
+
 class _KillQuestion(NamedTuple):
+    """An open question whether a user really wants to kill a book. Its buttons carry the random `code`."""
+
     code: str
     book: str
     asked_at: int
@@ -56,101 +65,122 @@ class ChatCommands:
         self._log = event_log
         self._registry = registry
         self._operators = operators
-        self._questions: dict[int, _KillQuestion] = {}
+        self._kill_questions: dict[int, _KillQuestion] = {}
         """Each user's open question. A restart voids them."""
 
-    def follow(self, request: BotRequest, verb: str, words: list[str]) -> Iterator[ChatReply]:
+    def run_command(self, request: BotRequest, verb: str, arguments: list[str]) -> Iterator[ChatReply]:
         """Carry out a written command. Raises QuorumError if it is ambiguous, or one of the log's errors."""
-        match verb, words:
+        match verb, arguments:
             case "status", [] | [_]:
-                yield from self._status(self._books(words))
+                yield from self._status_replies(self._books_named(arguments))
             case "confirm", [] | [_]:
-                yield from self._waiting(self._books(words))
+                yield from self._waiting_trade_replies(self._books_named(arguments))
             case "pause" | "resume", [] | [_]:
-                yield self._send(request, verb, self._book(verb, words).name)[1]
+                yield self._send_command(request, verb, self._single_book(verb, arguments).name).reply
             case "kill", [] | [_]:
-                yield self._ask_about_kill(request, self._book(verb, words))
+                yield self._ask_about_kill(request, self._single_book(verb, arguments))
             case "close", [] | [_] | [_, _]:
-                yield from self._close(request, self._book(verb, words[:-1]), words[-1] if words else "")
+                # The form is `/close [BOOK] POSITION`. Without a position, the reply lists the open ones.
+                book = self._single_book(verb, arguments[:-1])
+                position_name = arguments[-1] if arguments else ""
+                yield from self._close_position(request, book, position_name)
             case _:
                 yield ChatReply(HELP if verb in ("start", "help") else f"Nothing was done. The commands are:\n{HELP}")
 
-    def follow_press(self, request: BotRequest) -> Iterator[ChatReply]:
-        """Carry out the press of a button. Raises as `follow` does."""
+    def run_button_press(self, request: BotRequest) -> Iterator[ChatReply]:
+        """Carry out the press of a button. Raises as `run_command` does."""
         verb, _, code = request.text.partition(" ")
-        yield (self._answer_trade if verb in ("confirm", "decline") else self._answer_kill)(request, verb, code)
+        if verb in ("confirm", "decline"):
+            yield self._answer_trade(request, verb, code)
+        else:
+            yield self._answer_kill(request, verb, code)
 
-    def _books(self, names: list[str]) -> Collection[Book]:
+    def _books_named(self, names: list[str]) -> Collection[Book]:
         """Return the named books, or else all."""
         if not self._registry.books:
             raise QuorumError("No book is running.")
         return [*map(self._registry.book, names)] or self._registry.books
 
-    def _book(self, verb: str, names: list[str]) -> Book:
-        first, *others = books = self._books(names)
-        if others:
-            raise QuorumError(f"Nothing was done. Name a book right after /{verb}: {', '.join(x.name for x in books)}")
-        return first
+    def _single_book(self, verb: str, names: list[str]) -> Book:
+        """Return the named book, or else the only one. Raises QuorumError if that leaves a choice."""
+        books = self._books_named(names)
+        if len(books) > 1:
+            choices = ", ".join(book.name for book in books)
+            raise QuorumError(f"Nothing was done. Name a book right after /{verb}: {choices}")
+        return next(iter(books))
 
-    def _send(self, request: BotRequest, verb: str, book: str, **fields: Any) -> tuple[CommandOutcome, ChatReply]:  # noqa: ANN401
+    def _send_command(self, request: BotRequest, verb: str, book: str, **fields: Any) -> _SentCommand:  # noqa: ANN401
+        """Send a command to a book in the name of the request's user, and wait up to `WAIT_S` for its effect."""
         now = time.time_ns()
-        kind, _ = COMMANDS[verb]
+        command_class, _ = COMMANDS[verb]
         fields |= {"operator": self._operators[request.user], "reason": f"sent by Telegram user {request.user}"}
-        event = kind(id=f"telegram/{request.id}", key=book, occurred_at=now, observed_at=now, **fields)
+        event = command_class(id=f"telegram/{request.id}", key=book, occurred_at=now, observed_at=now, **fields)
         outcome = command(self._log, event, WAIT_S)
+
         headline = {"done": "Done", "refused": "Refused"}.get(outcome.status, "NOT DONE YET")
         if outcome.status == "done" and outcome.decided:  # an order is not a fill
             headline = "Accepted"
-        return outcome, ChatReply(f"{headline}. {outcome.sentence(event, WAIT_S)}.")
+        return _SentCommand(outcome, ChatReply(f"{headline}. {outcome.sentence(event, WAIT_S)}."))
 
-    def _status(self, books: Collection[Book]) -> list[ChatReply]:
+    def _status_replies(self, books: Collection[Book]) -> list[ChatReply]:
         with self._log.watcher() as watcher:
             views = [watcher.overview.books[book.name] for book in books]
             return [ChatReply("\n".join(status_of(view, time.time_ns()).lines())) for view in views]
 
     # Closing one position
 
-    def _close(self, request: BotRequest, book: Book, name: str) -> Iterator[ChatReply]:
+    def _close_position(self, request: BotRequest, book: Book, position_name: str) -> Iterator[ChatReply]:
+        """Send the command to close one position. Reply once when it is answered, and again with the result."""
         with self._log.watcher() as watcher:
             view = watcher.overview.books[book.name]
-            instrument = _position_named(name, view.positions, book.name)
-            outcome, reply = self._send(request, "trade", book.name, instrument=instrument, target="flat")
+            instrument = _position_named(position_name, view.positions, book.name)
+            outcome, reply = self._send_command(request, "trade", book.name, instrument=instrument, target="flat")
             if outcome.status == "refused":
                 yield reply
                 return
-            yield ChatReply(f"{reply.text}\n{_reentry(book)} To be sure that it stays flat, send /pause.")
-            until = time.monotonic() + WAIT_S
-            while instrument in view.positions and time.monotonic() < until:
+
+            # An accepted command has only sent an order, so watch for the position to go.
+            yield ChatReply(f"{reply.text}\n{_reentry_warning(book)} To be sure that it stays flat, send /pause.")
+            deadline_s = time.monotonic() + WAIT_S
+            while instrument in view.positions and time.monotonic() < deadline_s:
                 watcher.follow(POLL_S)
-        if held := view.positions.get(instrument):
+
+        if position := view.positions.get(instrument):
             status = status_of(view, time.time_ns())
             yield ChatReply(
-                f"NOT CLOSED YET: {book.name} ({status.state}) still holds {held:f} {instrument}. See /status."
+                f"NOT CLOSED YET: {book.name} ({status.state}) still holds {position:f} {instrument}. See /status."
             )
         else:
             yield ChatReply(f"Closed: {book.name} holds no {instrument}.")
 
     # Waiting trades
 
-    def _waiting(self, books: Collection[Book]) -> list[ChatReply]:
+    def _waiting_trade_replies(self, books: Collection[Book]) -> list[ChatReply]:
+        """Return a reply for each trade that waits for confirmation, with buttons to confirm or decline it."""
         with self._log.watcher() as watcher:
-            asked = [each for book in books for each in watcher.overview.books[book.name].waiting(time.time_ns())]
-        return [ChatReply(f"{x.book}: {trade_of(x)}", answers_to(x.id)) for x in asked] or [
-            ChatReply("No trade is waiting.")
-        ]
+            trades = [trade for book in books for trade in watcher.overview.books[book.name].waiting(time.time_ns())]
+        if not trades:
+            return [ChatReply("No trade is waiting.")]
+        return [ChatReply(f"{trade.book}: {trade_of(trade)}", answers_to(trade.id)) for trade in trades]
 
-    def _answer_trade(self, request: BotRequest, verb: str, confirmation: str) -> ChatReply:
+    def _answer_trade(self, request: BotRequest, verb: str, confirmation_id: str) -> ChatReply:
+        """Confirm or decline a trade, as `verb` says, if it still waits. Return the reply."""
         with self._log.watcher() as watcher:
-            books = {x.id: view.book for view in watcher.overview.in_order() for x in view.waiting(time.time_ns())}
-        if confirmation not in books:
+            book_by_confirmation = {
+                trade.id: view.book for view in watcher.overview.in_order() for trade in view.waiting(time.time_ns())
+            }
+        if confirmation_id not in book_by_confirmation:
             return ChatReply("Nothing was done: this trade has been answered, withdrawn or replaced, or has lapsed.")
-        return self._send(request, verb, books[confirmation], confirmation=confirmation)[1]
+        return self._send_command(
+            request, verb, book_by_confirmation[confirmation_id], confirmation=confirmation_id
+        ).reply
 
     # The kill switch
 
     def _ask_about_kill(self, request: BotRequest, book: Book) -> ChatReply:
+        """Return the question whether to kill a book, and remember it so that only this user can answer it."""
         code = secrets.token_hex(8)
-        self._questions[request.user] = _KillQuestion(code, book.name, time.time_ns())
+        self._kill_questions[request.user] = _KillQuestion(code, book.name, time.time_ns())
         money = f" ({MONEY_WORDS[kind_of_money(book.accounts.values())]})" if book.accounts else ""
         return ChatReply(
             f"Kill {book.name}{money}? That cancels its orders, closes all its positions at the market, and opens "
@@ -159,23 +189,32 @@ class ChatCommands:
         )
 
     def _answer_kill(self, request: BotRequest, verb: str, code: str) -> ChatReply:
-        asked = self._questions.get(request.user)
-        if asked is None or asked.code != code or time.time_ns() - asked.asked_at > MAX_DELAY_S * NS_PER_S:
+        """Kill the book or cancel, as `verb` says, if the pressed button belongs to the user's open question."""
+        question = self._kill_questions.get(request.user)
+        if question is None or question.code != code or time.time_ns() - question.asked_at > MAX_DELAY_S * NS_PER_S:
             return ChatReply("Nothing was done: this question is over, or was put to someone else. Send /kill again.")
-        del self._questions[request.user]
-        return self._send(request, "kill", asked.book)[1] if verb == "kill" else ChatReply("Nothing was done.")
+
+        del self._kill_questions[request.user]
+        if verb != "kill":
+            return ChatReply("Nothing was done.")
+        return self._send_command(request, "kill", question.book).reply
 
 
-def _position_named(name: str, held: Collection[str], book: str) -> str:
-    """Return the one position that `btc`, `btc/usd` or a full id names. Raises QuorumError if there is none."""
-    found = [each for each in held if f"{each.lower()}@".startswith((f"{name.lower()}@", f"{name.lower()}/"))]
-    if len(found) == 1:
-        return found[0]
-    advice = f"name one of the positions of {book} after /close: {', '.join(found or held)}"
-    raise QuorumError(f"Nothing was done: {advice if held else f'{book} has no position.'}")
+def _position_named(name: str, open_instruments: Collection[str], book: str) -> str:
+    """Return the one instrument that `btc`, `btc/usd` or a full id names. Raises QuorumError unless there is one."""
+    # An id reads BASE/QUOTE@VENUE. The name must end at a separator or at the id's end, so `bt` matches nothing.
+    prefixes = (f"{name.lower()}@", f"{name.lower()}/")
+    matches = [instrument for instrument in open_instruments if f"{instrument.lower()}@".startswith(prefixes)]
+    if len(matches) == 1:
+        return matches[0]
+
+    if not open_instruments:
+        raise QuorumError(f"Nothing was done: {book} has no position.")
+    choices = ", ".join(matches or open_instruments)
+    raise QuorumError(f"Nothing was done: name one of the positions of {book} after /close: {choices}")
 
 
-def _reentry(book: Book) -> str:
+def _reentry_warning(book: Book) -> str:
     """Return when the strategy may open a position again that was closed by hand. See docs/live.md."""
     if book.has_portfolio or book.votes_on_weights:
         return "The portfolio may open it again at its next rebalance, which can be the next bar."

@@ -1,6 +1,6 @@
 """Decides which messages to a Telegram bot are commands: a listed user's own words, just sent, and not seen before.
 
-A request is recorded in the outbox before it is followed, so neither a restart nor another worker follows it again.
+A request is recorded in the outbox before it runs, so neither a restart nor another worker runs it again.
 """
 
 import time
@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from logging import getLogger
+from typing import NamedTuple
 
 from quorum.agents.policy.authority import MAX_DELAY_S
 from quorum.connectors.alerts.message import fitted
@@ -43,20 +44,25 @@ NOT_RECORDED = (
 log = getLogger("quorum.telegram")
 
 
+class _UnsentReply(NamedTuple):
+    chat: int
+    reply: ChatReply
+    expires_at_s: float
+
+
 class ChatListener(WorkerService):
     """Reads the messages of one bot, and replies to its users."""
 
     def __init__(self, settings: Telegram, event_log: EventLog, registry: Registry, outbox: Outbox) -> None:
         self._bot = TelegramBot(settings.token_env)
-        self._chat = settings.alerts_chat
+        self._alerts_chat = settings.alerts_chat
         self._outbox = outbox
         self._operators = {user: name for name, user in settings.users.items()}
         self._commands = ChatCommands(event_log, registry, self._operators)
         self._errors: tuple[type[Exception], ...] = (QuorumError, *event_log.errors)
         self._username = ""
-        self._unsent: deque[tuple[int, ChatReply, float]] = deque()
-        """Each reply with its chat, and the time in s at which it is dropped."""
-        self._warns_from_s = 0.0
+        self._unsent_replies: deque[_UnsentReply] = deque()
+        self._next_warning_s = 0.0
         self.failure = ""
         """Why the last poll failed; empty if it succeeded."""
 
@@ -65,7 +71,7 @@ class ChatListener(WorkerService):
 
         Outages of Telegram or of the event log do not end the loop.
         """
-        failures = 0
+        failed_polls = 0
         while True:
             try:
                 requests = self._receive()
@@ -73,84 +79,105 @@ class ChatListener(WorkerService):
                 if str(error) != self.failure:
                     log.warning("commands from Telegram do not arrive; retrying", extra={"error": str(error)})
                 self.failure = str(error)
-                failures = failures + 1
-                yield backoff_s(failures, 1.0, LONGEST_PAUSE_S, asked_s=error.retry_after_s)
+                failed_polls += 1
+                yield backoff_s(failed_polls, 1.0, LONGEST_PAUSE_S, asked_s=error.retry_after_s)
                 continue
+
             self.failure = ""
-            failures = 0
-            for request in filter(self._is_from_user, requests):
+            failed_polls = 0
+            for request in filter(self._is_from_operator, requests):
                 yield 0  # the worker may have been stopped during the poll
                 self._handle(request)
             self._send_replies()
             yield IDLE_S
 
     def _receive(self) -> list[BotRequest]:
+        """Poll Telegram for requests. The first call also fetches the name of the bot and sets up its menu."""
         if not self._username:
             self._username = self._bot.username().lower()
             with suppress(DeliveryError):  # commands work without it
                 self._bot.show_menu(MENU)
-        return self._bot.receive(RETRY_S if self._unsent else LONG_POLL_S)
 
-    def _is_from_user(self, request: BotRequest) -> bool:
+        # A long poll would hold up the replies that wait for another try.
+        return self._bot.receive(RETRY_S if self._unsent_replies else LONG_POLL_S)
+
+    def _is_from_operator(self, request: BotRequest) -> bool:
         """Return whether a listed user wrote in private or in the channel's chat. Others must not read the replies."""
-        if request.user in self._operators and request.chat in (request.user, self._chat):
+        if request.user in self._operators and request.chat in (request.user, self._alerts_chat):
             return True
-        if time.monotonic() >= self._warns_from_s:
-            self._warns_from_s = time.monotonic() + WARN_EVERY_S
+
+        # Anyone can write to a bot, so the warning is rate-limited.
+        if time.monotonic() >= self._next_warning_s:
+            self._next_warning_s = time.monotonic() + WARN_EVERY_S
             sender = {"user": request.user, "chat": request.chat}
             log.warning("a Telegram message is ignored: its user or chat is not listed", extra=sender)
         return False
 
     def _handle(self, request: BotRequest) -> None:
-        for reply in self._replies(request):
-            self._unsent.append((request.chat, reply, time.time() + REPLY_WITHIN_S))
+        """Run a request, send each reply as soon as it is ready, and acknowledge a pressed button."""
+        for reply in self._run_request(request):
+            self._unsent_replies.append(_UnsentReply(request.chat, reply, time.time() + REPLY_WITHIN_S))
             self._send_replies()
         if request.press:
             with suppress(DeliveryError):  # the spinner also ends by itself
                 self._bot.acknowledge(request.press)
 
-    def _replies(self, request: BotRequest) -> Iterator[ChatReply]:
-        first, *words = request.text.split() or [""]
-        verb, _, addressee = first.lower().removeprefix("/").partition("@")
-        if not (request.press or (first.startswith("/") and addressee in ("", self._username))):
+    def _run_request(self, request: BotRequest) -> Iterator[ChatReply]:
+        """Run the command or button press in a request, and yield the replies. An error becomes a reply too."""
+        # A command reads `/verb[@bot] arguments`. In a group, it may be addressed to another bot.
+        first_word, *arguments = request.text.split() or [""]
+        verb, _, addressee = first_word.lower().removeprefix("/").partition("@")
+        is_command = first_word.startswith("/") and addressee in ("", self._username)
+        if not request.press and not is_command:
             if request.chat == request.user:  # in a group, people also talk to each other
                 yield ChatReply("Nothing was done. /help lists the commands.")
-        elif objection := self._objection(request, verb):
-            yield ChatReply(objection)
-        else:
-            commands = self._commands
-            try:
-                yield from commands.follow_press(request) if request.press else commands.follow(request, verb, words)
-            except self._errors as error:
-                yield ChatReply(str(error))
+            return
 
-    def _objection(self, request: BotRequest, verb: str) -> str:
-        """Return why a user's request is not followed. Otherwise record it, and return an empty string."""
+        if refusal := self._record_or_refuse(request, verb):
+            yield ChatReply(refusal)
+            return
+
+        try:
+            if request.press:
+                yield from self._commands.run_button_press(request)
+            else:
+                yield from self._commands.run_command(request, verb, arguments)
+        except self._errors as error:
+            yield ChatReply(str(error))
+
+    def _record_or_refuse(self, request: BotRequest, verb: str) -> str:
+        """Record a request so that it runs only once. Return why it must not run, or an empty string if it may."""
         now = time.time_ns()
         text = f"{self._operators[request.user]} sent {request.text!a}"
         if not request.is_original:
             return NOT_ORIGINAL
+
         try:
-            if not self._outbox.claim(notice_of(f"telegram/{request.id}", "other", "info", text, at=now)):
+            is_first_arrival = self._outbox.claim(notice_of(f"telegram/{request.id}", "other", "info", text, at=now))
+            if not is_first_arrival:
                 return REPEATED
         except self._errors as error:
             log.warning("a Telegram message cannot be recorded", extra={"error": str(error)})
-            if request.press or verb != "status":  # which only reads
+            if request.press or verb != "status":  # /status only reads, so running it twice does no harm
                 return NOT_RECORDED.format(error)
-        return TOO_OLD if abs(now - request.sent_at) > MAX_DELAY_S * NS_PER_S else ""
+
+        # Telegram keeps messages while the bot is down, and an old command may no longer be wanted.
+        is_too_old = abs(now - request.sent_at) > MAX_DELAY_S * NS_PER_S
+        return TOO_OLD if is_too_old else ""
 
     def _send_replies(self) -> None:
-        """Send each chat its replies in order, and keep them from the first one that fails."""
-        failing: set[int] = set()
-        for _ in range(len(self._unsent)):
-            chat, reply, until_s = unsent = self._unsent.popleft()
-            if time.time() > until_s:
+        """Send the unsent replies, and drop expired ones. A failure holds back that chat's later replies."""
+        failing_chats: set[int] = set()
+        for _ in range(len(self._unsent_replies)):
+            unsent = self._unsent_replies.popleft()
+            chat, reply, expires_at_s = unsent
+            if time.time() > expires_at_s:
                 log.warning("a reply could not be sent to Telegram", extra={"chat": chat, "reply": reply.text})
-            elif chat in failing or not self._send(chat, reply):
-                failing.add(chat)
-                self._unsent.append(unsent)
+            elif chat in failing_chats or not self._try_to_send(chat, reply):
+                failing_chats.add(chat)
+                self._unsent_replies.append(unsent)
 
-    def _send(self, chat: int, reply: ChatReply) -> bool:
+    def _try_to_send(self, chat: int, reply: ChatReply) -> bool:
         try:
             self._bot.send(chat, fitted(reply.text.splitlines(), MAX_CHARS), reply.buttons)
         except DeliveryError:

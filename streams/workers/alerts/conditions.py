@@ -27,7 +27,7 @@ from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 
 LOSS_WINDOW_NS = NS_PER_DAY + NS_PER_MIN
 """Period over which losses are measured, in ns: a day, plus a minute to include yesterday's equity sample."""
-_PRICES = frozenset(kind.__name__ for kind in MARKET_EVENTS)
+_PRICE_EVENT_TYPES = frozenset(kind.__name__ for kind in MARKET_EVENTS)
 
 
 class OpenProblem(NamedTuple):
@@ -40,7 +40,7 @@ class OpenProblem(NamedTuple):
     book: str = ""
 
 
-class _Entry(msgspec.Struct, gc=False):
+class _RecordHeader(msgspec.Struct, gc=False):
     """The few fields of a journal record that are needed here."""
 
     type: str
@@ -49,7 +49,7 @@ class _Entry(msgspec.Struct, gc=False):
     occurred_at: int
 
 
-_entries = msgspec.json.Decoder(_Entry).decode_lines
+_decode_headers = msgspec.json.Decoder(_RecordHeader).decode_lines
 
 
 class ConditionWatch:
@@ -59,90 +59,119 @@ class ConditionWatch:
         self._loss_pct = loss_pct
         self._overview = Overview()
         self._priced_at: dict[tuple[str, str], int] = {}
-        self._expected_since: dict[tuple[str, str], int] = {}
-        self._marks: dict[str, deque[EquityPoint]] = defaultdict(deque)
+        self._prices_expected_since: dict[tuple[str, str], int] = {}
+        self._equity_history: dict[str, deque[EquityPoint]] = defaultdict(deque)
 
     def on_journal(self, frame: bytes, written_at: int) -> None:
-        """Note from a journal record when each instrument last had a price, and that the sequencer was alive.
+        """Learn from a journal record when each instrument last had a price, and that the sequencer was alive.
 
         `frame` is the record's value, and `written_at` is when it was written, in ns.
         """
         try:
-            entries = _entries(frame)
+            headers = _decode_headers(frame)
         except UNREADABLE:
             return
-        self._priced_at.update(((each.book, each.key), each.occurred_at) for each in entries if each.type in _PRICES)
-        self._overview.at_end_of_journal({each.book: 0 for each in entries}, written_at)
+
+        for header in headers:
+            if header.type in _PRICE_EVENT_TYPES:
+                self._priced_at[header.book, header.key] = header.occurred_at
+        self._overview.at_end_of_journal({header.book: 0 for header in headers}, written_at)
 
     def on_event(self, event: Event) -> None:
-        """Note a book's settings, progress, executor or equity."""
+        """Update what is known of a book's settings, progress, executor or equity. Other events are ignored."""
         if isinstance(event, BookChanged | BookRetired | JournalProcessed | ExecutorReported):
             self._overview.apply(event)
         elif isinstance(event, EquityMarked):
-            marks = self._marks[event.book]
-            if not marks or event.observed_at > marks[-1].at:
-                marks.append(EquityPoint.of(event))
-            while marks[0].at < marks[-1].at - LOSS_WINDOW_NS:
-                marks.popleft()
+            history = self._equity_history[event.book]
+
+            # A restarted desk repeats its last samples of equity.
+            if not history or event.observed_at > history[-1].at:
+                history.append(EquityPoint.of(event))
+
+            # Only the samples within the window for losses are needed.
+            while history[0].at < history[-1].at - LOSS_WINDOW_NS:
+                history.popleft()
 
     @property
     def has_paper_book(self) -> bool:
         """Whether the simulated exchange executes the orders of a book that is not retired."""
         return any(view.money == "paper" for view in self._overview.in_order())
 
-    def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[OpenProblem]:
+    def problems(
+        self, books: Iterable[Book], open_incidents: Mapping[str, NoticeQueued], now: int
+    ) -> Iterator[OpenProblem]:
         """Yield the problems that the books have at `now`, in ns.
 
-        `incidents` are the problems already reported, by name. Each continues until there is evidence that it has
-        ended.
+        `open_incidents` are the problems already reported, by name. Each continues until there is evidence
+        that it has ended.
         """
         for book in books:
             view = self._overview.books.get(book.name) or BookView(book=book.name)
-            stops = [each for each in incidents.values() if each.kind == "stopped" and each.book == book.name]
-            for stop in (each for each in stops if view.entry_at <= each.observed_at):
-                yield OpenProblem(stop.incident, stop.kind, stop.severity, stop.text, book.name)
-            yield from _missing_workers(view, now, is_stopped=bool(stops))
-            is_reported = breaker_incident(book.name, "invariant", book.name) in incidents
-            if text := "; ".join(view.venue_problems(now, differences=not is_reported)):
+
+            # A desk that failed counts as stopped until it has processed a record from after the failure.
+            desk_failures = [
+                notice for notice in open_incidents.values() if notice.kind == "stopped" and notice.book == book.name
+            ]
+            for failure in desk_failures:
+                if view.entry_at <= failure.observed_at:
+                    yield OpenProblem(failure.incident, failure.kind, failure.severity, failure.text, book.name)
+            yield from _missing_workers(view, now, is_stopped=bool(desk_failures))
+
+            # An open invariant breaker has already reported that the book and the venue differ.
+            is_difference_reported = breaker_incident(book.name, "invariant", book.name) in open_incidents
+            if text := "; ".join(view.venue_problems(now, differences=not is_difference_reported)):
                 yield OpenProblem(f"{book.name}/venue", "venue", "critical", text, book.name)
-            yield from self._loss(book, view)
-            for problem in self._stale_prices(book, incidents, now):
-                if problem.incident in incidents or now - view.journal_at <= OLD_NS:  # else: no sequencer
+
+            yield from self._loss_problems(book, view)
+
+            # Without a sequencer every price goes stale, and the alert about the sequencer covers that.
+            for problem in self._stale_price_problems(book, open_incidents, now):
+                if problem.incident in open_incidents or now - view.journal_at <= OLD_NS:
                     yield problem
 
-    def _loss(self, book: Book, view: BookView) -> Iterator[OpenProblem]:
-        """Measure the fall in profit, so that a withdrawal is no loss. Skip a book whose own breaker reports it."""
-        marks = list(self._marks[book.name])
-        limit = book.breakers.max_rolling_loss_pct
-        if not marks or (limit and limit <= self._loss_pct):
+    def _loss_problems(self, book: Book, view: BookView) -> Iterator[OpenProblem]:
+        """Yield a problem if the book has lost `loss_pct` or more of its equity within the last 24 hours."""
+        history = list(self._equity_history[book.name])
+        breaker_limit_pct = book.breakers.max_rolling_loss_pct
+        does_breaker_trip_first = breaker_limit_pct and breaker_limit_pct <= self._loss_pct  # it has its own alert
+        if not history or does_breaker_trip_first:
             return
-        last = marks[-1]
-        if view.begun_at >= last.at - LOSS_WINDOW_NS:
-            marks.append(EquityPoint(view.begun_at, book.cash, Decimal(0)))
-        lost_pct = max(
-            (100 * (each.profit - last.profit) / each.equity for each in marks if each.equity > 0), default=0
-        )
+
+        # A new book can lose money before its first sample, so its starting cash counts as a sample too.
+        latest = history[-1]
+        if view.begun_at >= latest.at - LOSS_WINDOW_NS:
+            history.append(EquityPoint(view.begun_at, book.cash, Decimal(0)))
+
+        # The fall is measured in profit, not in equity, so that a withdrawal is no loss.
+        losses_pct = (100 * (point.profit - latest.profit) / point.equity for point in history if point.equity > 0)
+        lost_pct = max(losses_pct, default=0)
         if lost_pct >= self._loss_pct:
-            text = (
-                f"the book has lost {lost_pct:.1f} % within 24 hours; its equity is {last.equity:,.2f} {book.currency}"
-            )
+            equity = f"{latest.equity:,.2f} {book.currency}"
+            text = f"the book has lost {lost_pct:.1f} % within 24 hours; its equity is {equity}"
             yield OpenProblem(f"{book.name}/loss", "loss", "critical", text, book.name)
 
-    def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[OpenProblem]:
+    def _stale_price_problems(self, book: Book, open_incidents: Collection[str], now: int) -> Iterator[OpenProblem]:
+        """Yield a problem for each instrument that should be trading but has had no price for too long."""
+        # A feed of bars is silent between two bars, so allow for at least two of them.
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
-        for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
-            place = (book.name, instrument.id)
+        for instrument, *schedules in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
+            key = (book.name, instrument.id)
             incident = f"{book.name}/stale/{instrument.id}"[:255]
-            is_closed = any(each and not each.is_open(now) for each in hours)
+
+            # No price is expected while the market is closed or the instrument is not in use.
+            is_closed = any(schedule and not schedule.is_open(now) for schedule in schedules)
             if (
                 is_closed
                 or not instrument.is_member(now)
                 or (instrument.expiry and not book.is_current(instrument, now))
             ):
-                self._expected_since[place] = now
+                self._prices_expected_since[key] = now
                 continue
-            since = self._expected_since.setdefault(place, 0 if incident in incidents else now)
-            if now - max(since, self._priced_at.get(place, 0)) > limit_s * NS_PER_S:
+
+            # A new worker starts counting now, except that an open incident lasts until a price arrives.
+            expected_since = self._prices_expected_since.setdefault(key, 0 if incident in open_incidents else now)
+            silent_since = max(expected_since, self._priced_at.get(key, 0))
+            if now - silent_since > limit_s * NS_PER_S:
                 text = (
                     f"the book has had no fresh price of {instrument.id} for over {limit_s} s, and opens nothing in it"
                 )
@@ -150,6 +179,10 @@ class ConditionWatch:
 
 
 def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[OpenProblem]:
+    """Yield a problem if the book's sequencer or desk has fallen silent.
+
+    `is_stopped` says that the desk is known to have failed, which has an alert of its own.
+    """
     book = view.book
     if now - view.journal_at > OLD_NS:
         text = "no sequencer writes the book's journal, so nothing is decided and commands wait"
@@ -169,7 +202,7 @@ class Incidents:
     def __init__(self, outbox: Outbox, grace_s: int) -> None:
         self._outbox = outbox
         self._grace_ns = grace_s * NS_PER_S
-        self._changed_at: dict[str, int] = {}
+        self._grace_began_at: dict[str, int] = {}
 
     def update(self, problems: Iterable[OpenProblem], now: int) -> None:
         """Open an incident for each new problem, and resolve those whose problem is gone, after the grace period.
@@ -177,47 +210,82 @@ class Incidents:
         `problems` must be all that exist at `now`, in ns. Incidents of circuit breakers are left alone, because a
         `BreakerReset` event ends them.
         """
-        found = {problem.incident: problem for problem in problems}
-        known = {name: each for name, each in self._outbox.open_incidents().items() if "/breaker/" not in name}
-        shared = {known[name].cause for name in found if name in known}
-        changed = (name for name in found.keys() ^ known.keys() if name in found or known[name].id not in shared)
-        self._changed_at = {name: self._changed_at.get(name, now) for name in sorted(changed)}
-        for name, since in self._changed_at.items():
-            if now - since < self._grace_ns:
+        problem_by_incident = {problem.incident: problem for problem in problems}
+        open_incidents = {
+            name: notice for name, notice in self._outbox.open_incidents().items() if "/breaker/" not in name
+        }
+
+        # An incident that was reported for several books stays open while any of them still has the problem.
+        needed_notice_ids = {open_incidents[name].cause for name in problem_by_incident if name in open_incidents}
+        appeared = problem_by_incident.keys() - open_incidents.keys()
+        vanished = {
+            name
+            for name, notice in open_incidents.items()
+            if name not in problem_by_incident and notice.id not in needed_notice_ids
+        }
+
+        # A change that is undone within the grace period drops out here, and so is never reported.
+        self._grace_began_at = {name: self._grace_began_at.get(name, now) for name in sorted(appeared | vanished)}
+        for name, began_at in self._grace_began_at.items():
+            if now - began_at < self._grace_ns:
                 continue
-            if name in found:
-                self._open(name, found, now)
-            elif name in known:
-                self._outbox.resolve(name, since)
-        self._changed_at = {name: since for name, since in self._changed_at.items() if now - since < self._grace_ns}
+            if name in problem_by_incident:
+                for opened in self._open_with_duplicates(name, problem_by_incident, now):
+                    del problem_by_incident[opened]
+            elif name in open_incidents:
+                self._outbox.resolve(name, began_at)
 
-    def _open(self, name: str, found: dict[str, OpenProblem], now: int) -> None:
-        """Open an incident, and take it from `found`.
+        self._grace_began_at = {
+            name: began_at for name, began_at in self._grace_began_at.items() if now - began_at < self._grace_ns
+        }
 
-        One worker serves many books. Those with the same new problem and the same channels get silent incidents, which
-        name this one as their `cause` and keep it open.
+    def _open_with_duplicates(self, name: str, problem_by_incident: Mapping[str, OpenProblem], now: int) -> list[str]:
+        """Open an incident, and return its name with those of the duplicates that were opened with it.
+
+        One worker serves many books, and its failure should send one alert. So other books with the same new problem
+        get silent incidents, which name this one as their `cause` and keep it open.
         """
-        first = self._notice(found.pop(name))
-        channels = self._outbox.routes.channels_for
-        new = (found[each] for each in self._changed_at if each in found) if first.kind in ("worker", "venue") else ()
-        same = (self._notice(each) for each in new if each.book and each.text == first.text)
-        if others := [each for each in same if channels(each) == channels(first)]:
-            text = f"{first.text}. The same holds for {len(others)} more: {', '.join(each.book for each in others)}"
-            first = replace(first, text=text[:MAX_NOTE_CHARS])
-        self._outbox.add(first, now)
-        for other in others:
-            self._outbox.add(replace(other, cause=first.id), now, is_silent=True)
-            del found[other.incident]
-            self._changed_at[other.incident] = first.occurred_at  # its wait is over too
+        notice = self._notice_for(problem_by_incident[name])
+        duplicates = self._duplicates_of(notice, problem_by_incident)
+        if duplicates:
+            books = ", ".join(duplicate.book for duplicate in duplicates)
+            text = f"{notice.text}. The same holds for {len(duplicates)} more: {books}"
+            notice = replace(notice, text=text[:MAX_NOTE_CHARS])
 
-    def _notice(self, problem: OpenProblem) -> NoticeQueued:
+        self._outbox.add(notice, now)
+        for duplicate in duplicates:
+            self._outbox.add(replace(duplicate, cause=notice.id), now, is_silent=True)
+            self._grace_began_at[duplicate.incident] = notice.occurred_at  # its grace period is over too
+        return [name, *(duplicate.incident for duplicate in duplicates)]
+
+    def _duplicates_of(
+        self, notice: NoticeQueued, problem_by_incident: Mapping[str, OpenProblem]
+    ) -> list[NoticeQueued]:
+        """Return the notices of other books' new problems that would send the same text to the same channels."""
+        if notice.kind not in ("worker", "venue"):  # only these are shared between books
+            return []
+
+        channels_for = self._outbox.routes.channels_for
+        new_notices = (
+            self._notice_for(problem_by_incident[name])
+            for name in self._grace_began_at
+            if name in problem_by_incident and name != notice.incident
+        )
+        return [
+            other
+            for other in new_notices
+            if other.book and other.text == notice.text and channels_for(other) == channels_for(notice)
+        ]
+
+    def _notice_for(self, problem: OpenProblem) -> NoticeQueued:
+        """Build the notice that opens a problem's incident, dated when the problem first appeared."""
         name, kind, severity, text, book = problem
-        since = self._changed_at[problem.incident]
-        return notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
+        began_at = self._grace_began_at[name]
+        return notice_of(f"{name}/{began_at}", kind, severity, text, at=began_at, book=book, incident=name)
 
 
-def misrouted(routes: Routes, known: Collection[str]) -> Iterator[OpenProblem]:
-    """Yield the books that routes name but that are not `known`. A typing error would silence a book's alerts."""
-    for name in sorted({name for route in routes.routes for name in route.books}.difference(known)):
+def misrouted(routes: Routes, book_names: Collection[str]) -> Iterator[OpenProblem]:
+    """Yield a problem for each unknown book that a route names. A typing error would silence a book's alerts."""
+    for name in sorted({name for route in routes.routes for name in route.books}.difference(book_names)):
         text = f"a route names book {name}, which this cluster does not have; correct the routes file, or add the book"
         yield OpenProblem(f"route/{name}", "channel", "warning", text)

@@ -25,7 +25,7 @@ END_S = 15.0
 """Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
 ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"])
 PENDING = Gauge("quorum_alerts_pending", "Alerts that a channel lacks.", ["channel"])
-_URGENCY = {"critical": 0, "warning": 1, "info": 2}
+_SEVERITY_RANK = {"critical": 0, "warning": 1, "info": 2}
 log = getLogger("quorum.alerts")
 
 
@@ -47,8 +47,8 @@ class Courier(WorkerService):
         self._clock = clock
         self.failure = ""
         """Why the last attempt failed; empty if it succeeded."""
-        self._failures: Counter[str] = Counter()
-        """Failed attempts since the last success, by notice."""
+        self._failures_by_notice: Counter[str] = Counter()
+        """Counts the failed attempts since the last success."""
         self._resume_at = 0
 
     def turns(self) -> Turns:
@@ -60,40 +60,54 @@ class Courier(WorkerService):
     def step(self) -> bool:
         """Try to deliver the most urgent notice that is due. Return whether there was one."""
         now = self._clock()
-        notice = self._next(now) if now >= self._resume_at else None
+        notice = self._next_notice(now) if now >= self._resume_at else None
         if notice is None:
             return False
+
+        # The attempt is recorded first. If this worker dies while it sends, the next one marks its message as a repeat.
         is_repeat = self._outbox.was_started(notice, self.name)
         message = message_of(notice, now, is_repeat=is_repeat)
-        self._outbox.mark(notice, self.name, "started", now)
+        self._outbox.record_delivery(notice, self.name, "started", now)
         try:
             self._dispatch.channels[self.name](message)
         except DeliveryError as error:
-            self._failed(notice, error)
+            self._back_off(notice, error)
         except Exception as error:  # noqa: BLE001 - a bug in one channel must not end the others
-            self._failed(notice, DeliveryError(f"unexpected {type(error).__name__}"))
+            self._back_off(notice, DeliveryError(f"unexpected {type(error).__name__}"))
         else:
-            self._outbox.mark(notice, self.name, "delivered", self._clock())
-            self._failures.clear()
+            self._outbox.record_delivery(notice, self.name, "delivered", self._clock())
+            self._failures_by_notice.clear()
             self.failure = ""
             ATTEMPTS.labels(self.name, "delivered").inc()
             log.info("alert delivered", extra={"channel": self.name, "event": notice.id, "kind": notice.kind})
         return True
 
-    def _next(self, now: int) -> NoticeQueued | None:
-        """Return the next notice to send. One that keeps failing goes last, and an incident's notices stay in order."""
-        first: dict[str, NoticeQueued] = {}
+    def _next_notice(self, now: int) -> NoticeQueued | None:
+        """Return the notice to send next, or None if none is due."""
+        # Only the oldest notice of an incident may go, so that its end is never reported before its start.
+        oldest_by_incident: dict[str, NoticeQueued] = {}
         for notice in self._outbox.pending(self.name):
-            first.setdefault(notice.incident or notice.id, notice)
-        due = (each for each in first.values() if not self._dispatch.routes.holds(each, self.name, now))
-        return min(due, key=lambda each: (self._failures[each.id], _URGENCY[each.severity]), default=None)
+            oldest_by_incident.setdefault(notice.incident or notice.id, notice)
 
-    def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
-        self._failures[notice.id] += 1
+        routes = self._dispatch.routes
+        due_notices = (notice for notice in oldest_by_incident.values() if not routes.holds(notice, self.name, now))
+
+        # A notice that keeps failing goes last, so that it cannot block the others.
+        return min(
+            due_notices,
+            key=lambda notice: (self._failures_by_notice[notice.id], _SEVERITY_RANK[notice.severity]),
+            default=None,
+        )
+
+    def _back_off(self, notice: NoticeQueued, error: DeliveryError) -> None:
+        """Count and log a failed delivery, and pause this channel for longer with each failure in a row."""
+        self._failures_by_notice[notice.id] += 1
         self.failure = str(error)
-        asked_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
-        wait_s = backoff_s(self._failures.total(), 1.0, LONGEST_PAUSE_S, asked_s=asked_s)
+
+        retry_after_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
+        wait_s = backoff_s(self._failures_by_notice.total(), 1.0, LONGEST_PAUSE_S, asked_s=retry_after_s)
         self._resume_at = self._clock() + int(wait_s * NS_PER_S)
+
         ATTEMPTS.labels(self.name, "failed").inc()
         log.warning(
             "alert not delivered; retrying", extra={"channel": self.name, "event": notice.id, "error": str(error)}

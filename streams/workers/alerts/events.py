@@ -32,35 +32,45 @@ _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
 def report(event: Event, outbox: Outbox, now: int) -> None:
     """Queue the notice for an event, if people should know of it."""
     if isinstance(event, BreakerReset):
-        outbox.resolve(_incident(event), event.observed_at, event.seq)
-    elif notice := _notice(event):
+        outbox.resolve(_incident_of(event), event.observed_at, event.seq)
+    elif notice := _notice_for(event):
         outbox.add(notice, now, is_silent=isinstance(event, BreakerTripped) and _has_an_alert(event))
 
 
 def kind_of(alert: AlertRaised) -> NoticeKind | None:
     """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
-    if alert.cause:  # only the alerts of workers have none
-        return None if alert.kind == "breaker" else alert.kind or "other"
-    return alert.kind or next((kind for start, kind in _KIND_BY_TEXT.items() if re.match(start, alert.text)), "other")
+    is_from_worker = not alert.cause  # the alerts of a desk name the record that caused them
+    if not is_from_worker and alert.kind == "breaker":
+        return None
+    if alert.kind:
+        return alert.kind
+
+    if is_from_worker:
+        for opening_words, kind in _KIND_BY_TEXT.items():
+            if re.match(opening_words, alert.text):
+                return kind
+    return "other"
 
 
-def _notice(event: Event) -> NoticeQueued | None:
+def _notice_for(event: Event) -> NoticeQueued | None:
+    """Return the notice that reports an event, or None if the event needs none."""
     match event:
         case ProcessingFailed():
             text = f"agent {event.agent} failed at record {event.seq}: {event.error}"
-            return _about(event, "stopped", "critical", text, incident=f"{event.book}/stopped/{event.seq}")
+            return _build_notice(event, "stopped", "critical", text, incident=f"{event.book}/stopped/{event.seq}")
         case AlertRaised() if kind := kind_of(event):
-            return _about(event, kind, event.severity, event.text)
+            return _build_notice(event, kind, event.severity, event.text)
         case BreakerTripped():
             kind, severity = _KIND_BY_BREAKER.get(event.rule, ("breaker", "warning"))
-            severity = "critical" if event.response == "close" else severity
-            return _about(event, kind, severity, _tripped(event), incident=_incident(event))
+            if event.response == "close":  # the breaker closes positions
+                severity = "critical"
+            return _build_notice(event, kind, severity, _describe_trip(event), incident=_incident_of(event))
         case ConfirmationRequested():
-            return _about(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
+            return _build_notice(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
     return None
 
 
-def _about(event: Event, kind: NoticeKind, severity: Severity, text: str, **fields: Any) -> NoticeQueued:  # noqa: ANN401
+def _build_notice(event: Event, kind: NoticeKind, severity: Severity, text: str, **fields: Any) -> NoticeQueued:  # noqa: ANN401
     fields |= {"cause": event.id, "seq": event.seq}
     return notice_of(event.id, kind, severity, text, at=event.observed_at, book=event.book, **fields)
 
@@ -70,12 +80,13 @@ def _has_an_alert(event: BreakerTripped) -> bool:
     return event.rule in ("rule", "custom_failed") or (event.rule == "invariant" and not event.reason)
 
 
-def _tripped(event: BreakerTripped) -> str:
+def _describe_trip(event: BreakerTripped) -> str:
     text = f"{event.key}: the {event.rule} breaker tripped{measured(event)}"
-    return f"{text} and {EFFECTS[event.response]}{f': {event.reason}' if event.reason else ''}"
+    reason = f": {event.reason}" if event.reason else ""
+    return f"{text} and {EFFECTS[event.response]}{reason}"
 
 
-def _incident(event: BreakerTripped | BreakerReset) -> str:
+def _incident_of(event: BreakerTripped | BreakerReset) -> str:
     return breaker_incident(event.book, event.rule, event.key)
 
 

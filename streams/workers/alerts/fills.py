@@ -18,67 +18,79 @@ from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.workers.alerts.outbox import notice_of
 
-TOLD = (None, "fee", "dust")
+FILL_REASONS = (None, "fee", "dust")
 """The position changes that a fill message covers: the fill, a fee paid in the base asset, and dust."""
 log = getLogger("quorum.alerts")
 
 
-def fill_notices[E: Event](
-    event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]
-) -> Iterator[NoticeQueued]:
+def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
     """Yield a notification for each fill among one book's position changes.
 
-    Pass only changes caused by a fill, by a fee in the base asset or by dust (see `TOLD`).
+    Pass only changes caused by a fill, by a fee in the base asset or by dust (see `FILL_REASONS`).
 
     `book` is None if its settings are unknown. The details of all fills are looked up in one pass over each topic, and
     a notification says so if a detail cannot be found.
     """
-    name = changes[0].book
-    causes = {each.cause for each in changes if each.reason is None}
+    book_name = changes[0].book
 
-    def find(kind: type[E], ids: Iterable[str], topic: str = "") -> dict[str, E]:
-        return _find(event_log, topic or TOPIC_OF[kind], name, kind, set(ids))
+    def find[E: Event](event_class: type[E], ids: Iterable[str], topic: str = "") -> dict[str, E]:
+        return _find_events(event_log, topic or TOPIC_OF[event_class], book_name, event_class, set(ids))
 
-    on_paper = {} if book and book.accounts else find(OrderFilled, causes, PAPER_FILLS)
-    fills = on_paper | find(OrderFilled, causes.difference(on_paper), FILLS)
-    orders = find(OrderRequested, (each.order for each in changes if not each.order.startswith(EXTERNAL)))
-    approvals = find(TradeApproved, (each.approval for each in orders.values()))
-    proposals = find(TradeProposed, (each.proposal for each in approvals.values()))
+    # The topic of a fill shows whether its money was real. A book with accounts has no paper fills.
+    fill_ids = {change.cause for change in changes if change.reason is None}
+    paper_fills = {} if book and book.accounts else find(OrderFilled, fill_ids, PAPER_FILLS)
+    fills = paper_fills | find(OrderFilled, fill_ids.difference(paper_fills), FILLS)
+
+    # The reason for an order is at the end of its trail: order, approval, proposal.
+    orders = find(OrderRequested, (change.order for change in changes if not change.order.startswith(EXTERNAL)))
+    approvals = find(TradeApproved, (order.approval for order in orders.values()))
+    proposals = find(TradeProposed, (approval.proposal for approval in approvals.values()))
     trail = {**orders, **approvals, **proposals}
-    for change in _netted(changes):
+
+    for change in _merge_adjustments(changes):
         fill = fills.get(change.cause)
         why = OrderReason.of(change.order, lambda _, id: trail.get(id)).why()
         if change.order.startswith(EXTERNAL) and not forced_by(change.order):
             why = "someone else has traded at the venue"
         why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name
-        words = MONEY_WORDS["paper" if change.cause in on_paper else _money_of(book)]
-        money = words[0].upper() + words[1:]
-        text = f"{money}: {_trade(change, fill)}. {_result(change, book)}. Why: {why or 'the strategy gave no reason'}"
-        yield notice_of(change.id, "fill", "info", text, at=(fill or change).occurred_at, book=name, cause=change.cause)
+        why = why or "the strategy gave no reason"
+
+        money = MONEY_WORDS["paper" if change.cause in paper_fills else _money_of(book)]
+        heading = money[0].upper() + money[1:]
+        text = f"{heading}: {_describe_trade(change, fill)}. {_describe_result(change, book)}. Why: {why}"
+        filled_at = (fill or change).occurred_at
+        yield notice_of(change.id, "fill", "info", text, at=filled_at, book=book_name, cause=change.cause)
 
 
-def _netted(changes: Sequence[PositionChanged]) -> list[PositionChanged]:
-    """Count a fee in the coin, or dust, as part of the fill just before it. One that is booked later stays apart."""
-    netted: list[PositionChanged] = []
-    for each in changes:
-        if each.reason and netted and (last := netted[-1]).order == each.order:
-            netted[-1] = replace(last, quantity=each.quantity, realised_pnl=last.realised_pnl + each.realised_pnl)
+def _merge_adjustments(changes: Sequence[PositionChanged]) -> list[PositionChanged]:
+    """Return the changes with each adjustment merged into the same order's fill just before it.
+
+    An adjustment is a fee in the base asset, or dust that is written off. One that is booked later stays apart.
+    """
+    merged: list[PositionChanged] = []
+    for change in changes:
+        is_adjustment = bool(change.reason)
+        if is_adjustment and merged and merged[-1].order == change.order:
+            realised_pnl = merged[-1].realised_pnl + change.realised_pnl
+            merged[-1] = replace(merged[-1], quantity=change.quantity, realised_pnl=realised_pnl)
         else:
-            netted.append(each)
-    return netted
+            merged.append(change)
+    return merged
 
 
-def _find[E: Event](event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[str]) -> dict[str, E]:
-    """Return the events with these ids, searching back from the topic's end."""
-    found: dict[str, E] = {}
+def _find_events[E: Event](
+    event_log: EventLog, topic: str, book: str, event_class: type[E], ids: set[str]
+) -> dict[str, E]:
+    """Return a book's events with these ids, searching back from the topic's end. Some may be missing."""
+    events: dict[str, E] = {}
     try:
         for block in event_log.newest(topic, book) if ids else ():
-            found |= {each.id: each for each in block if each.id in ids and isinstance(each, kind)}
-            if len(found) == len(ids):
+            events |= {event.id: event for event in block if event.id in ids and isinstance(event, event_class)}
+            if len(events) == len(ids):
                 break
     except event_log.errors as error:  # one lost topic must not stop all alerts
         log.warning("a fill's message lacks details", extra={"book": book, "topic": topic, "error": str(error)})
-    return found
+    return events
 
 
 def _money_of(book: Book | None) -> Money:
@@ -86,7 +98,8 @@ def _money_of(book: Book | None) -> Money:
     return kind_of_money(book.accounts.values()) if book and book.accounts else "unknown"
 
 
-def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:
+def _describe_trade(change: PositionChanged, fill: OrderFilled | None) -> str:
+    """Return the words for what was traded, such as "bought 2 BTC/USD@kraken at 100"."""
     if change.reason == "fee":
         return f"the last fill's fee was taken from the position in {change.instrument}"
     if change.reason == "dust":
@@ -94,12 +107,15 @@ def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:
     if fill is None:
         return f"traded {change.instrument}, but the fill is not in the log"
     verb = "bought" if fill.side == "buy" else "sold"
-    rest = f", {fill.leaves_quantity:,f} of the order unfilled" if fill.leaves_quantity and change.quantity else ""
-    return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{rest}"
+    unfilled = f", {fill.leaves_quantity:,f} of the order unfilled" if fill.leaves_quantity and change.quantity else ""
+    return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{unfilled}"
 
 
-def _result(change: PositionChanged, book: Book | None) -> str:
-    position = f"{'long' if change.quantity > 0 else 'short'} {abs(change.quantity):,f}" if change.quantity else "flat"
+def _describe_result(change: PositionChanged, book: Book | None) -> str:
+    """Return the words for the position after a fill, with the realized profit and the fee."""
+    direction = "long" if change.quantity > 0 else "short"
+    position = f"{direction} {abs(change.quantity):,f}" if change.quantity else "flat"
     realised = f", realized {formats.signed(change.realised_pnl)}" if change.realised_pnl else ""
-    fee = "" if change.reason else f", fee {formats.number(change.fee)}"
-    return f"Now {position}{realised}{fee}{f' {book.currency}' if book and (realised or fee) else ''}"
+    fee = "" if change.reason else f", fee {formats.number(change.fee)}"  # only a fill has a fee, and it has no reason
+    currency = f" {book.currency}" if book and (realised or fee) else ""
+    return f"Now {position}{realised}{fee}{currency}"

@@ -52,33 +52,39 @@ class Outbox:
         self.routes = routes
         self._record = record
         self._lock = threading.Lock()
-        self._recording = threading.Lock()
+        self._write_lock = threading.Lock()
         self.offsets: dict[str, int] = {}
         """Next offset to scan, by `topic/partition`."""
-        self.latest: dict[str, NoticeQueued] = {}
+        self._latest_by_incident: dict[str, NoticeQueued] = {}
         """The newest notice of each incident."""
         self._notices: dict[str, NoticeQueued] = {}
         self._swept_at = 0
-        self._added: list[NoticeQueued] = []
-        self._pending: dict[str, dict[str, NoticeQueued]] = defaultdict(dict)
-        self._started: set[tuple[str, str]] = set()
+        self._uncommitted: list[NoticeQueued] = []
+        self._pending_by_channel: dict[str, dict[str, NoticeQueued]] = defaultdict(dict)
+        self._started_deliveries: set[tuple[str, str]] = set()
         for event in history:
             if isinstance(event, NoticeQueued):
-                self._note(event)
+                self._remember(event)
             self._apply(event)
 
     def open_incidents(self) -> dict[str, NoticeQueued]:
         """Return the notice that began each incident which has not ended."""
-        return {name: notice for name, notice in self.latest.items() if not notice.resolves}
+        return {name: notice for name, notice in self._latest_by_incident.items() if not notice.resolves}
 
     def add(self, notice: NoticeQueued, now: int, *, is_silent: bool = False) -> None:
         """Queue a notice with the next commit, unless it was queued before or its incident is already open.
 
         A silent notice opens its incident, but goes to no channel.
         """
-        last = self.latest.get(notice.incident)
-        if notice.id in self._notices or (last and (not last.resolves or 0 < notice.seq < last.seq)):
-            return  # a restarted desk sends its last events again
+        if notice.id in self._notices:
+            return
+
+        if latest := self._latest_by_incident.get(notice.incident):
+            is_open = not latest.resolves
+            is_outdated = 0 < notice.seq < latest.seq  # a restarted desk sends its last events again
+            if is_open or is_outdated:
+                return
+
         channels = () if is_silent else self.routes.channels_for(notice)
         self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
 
@@ -95,41 +101,54 @@ class Outbox:
             return False
         self._write([notice])
         with self._lock:
-            self._note(notice)
+            self._remember(notice)
         return True
 
     def resolve(self, incident: str, at: int, seq: int = 0) -> None:
-        """Queue the end of an open incident for the channels that got its alert. `seq` is the entry that ended it."""
-        began = self.latest.get(incident)
-        if began and not began.resolves and not 0 < seq < began.seq:
-            id = derived_id(began.id, "resolved", 0)
-            text = f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]
-            ended = replace(began, id=id, key=id, occurred_at=at, seq=seq, text=text, resolves=True)
-            self._stage(replace(ended, observed_at=max(at, began.observed_at)))  # or it could be deleted first
+        """Queue the end of an open incident for the channels that got its alert.
+
+        `seq` is that of the journal record that ended it, or 0 if none did.
+        """
+        opening = self._latest_by_incident.get(incident)
+        if not opening or opening.resolves:
+            return
+        if 0 < seq < opening.seq:  # a restarted desk has repeated the end of an earlier incident
+            return
+
+        id = derived_id(opening.id, "resolved", 0)
+        text = f"This no longer applies: {opening.text}"[:MAX_NOTE_CHARS]
+        ending = replace(opening, id=id, key=id, occurred_at=at, seq=seq, text=text, resolves=True)
+
+        # Notices are deleted by `observed_at`. If the ending went first, the incident would seem open again.
+        self._stage(replace(ending, observed_at=max(at, opening.observed_at)))
 
     def commit(self, now: int, offsets: dict[str, int] | None = None) -> None:
         """Write the notifications added since the last commit to the log, which makes them available for delivery.
 
         `offsets` say how far the scanned topics have been read, and are saved in the same write.
         """
-        events: list[Event] = [*self._added]
+        events: list[Event] = [*self._uncommitted]
         if offsets and offsets != self.offsets:
             fields = {"key": "offsets", "offsets": dict(offsets)}
             events.append(derived_event(AlertsScanned, "", "scanned", now, book="", at=now, **fields))
         if events:
             self._write(events)
-        self._added.clear()
-        if now - self._swept_at >= SWEEP_NS:
-            self._sweep(now)
+        self._uncommitted.clear()
 
-    def _sweep(self, now: int) -> None:
+        if now - self._swept_at >= SWEEP_NS:
+            self._delete_old_notices(now)
+
+    def _delete_old_notices(self, now: int) -> None:
         """Delete old notices with their deliveries, unless a channel lacks them or their incident is open."""
         with self._lock:
-            kept = {id for each in self._pending.values() for id in each}
+            needed_ids = {id for pending in self._pending_by_channel.values() for id in pending}
             notices = list(self._notices.values())
-        kept.update(notice.id for notice in self.open_incidents().values())
-        old = (each for each in notices if now - each.observed_at > KEEP_NS and each.id not in kept)
-        keys = [key for each in old for key in _keys_of(each)]
+        needed_ids.update(notice.id for notice in self.open_incidents().values())
+
+        keys: list[str] = []
+        for notice in notices:
+            if now - notice.observed_at > KEEP_NS and notice.id not in needed_ids:
+                keys += _keys_of(notice)
         if keys:
             self._write(keys)
         self._swept_at = now
@@ -137,59 +156,68 @@ class Outbox:
     def pending(self, channel: str) -> list[NoticeQueued]:
         """Return the notices that have not yet been delivered to a channel, oldest first."""
         with self._lock:
-            return list(self._pending[channel].values())
+            return list(self._pending_by_channel[channel].values())
 
     def unreachable(self) -> list[str]:
         """Return the channels that have undelivered notices but are no longer in the routes file."""
         with self._lock:
-            return [name for name, each in self._pending.items() if each and name not in self.routes.channels]
+            return [
+                channel
+                for channel, pending in self._pending_by_channel.items()
+                if pending and channel not in self.routes.channels
+            ]
 
     def was_started(self, notice: NoticeQueued, channel: str) -> bool:
         """Return whether this or an earlier worker has tried to send a notice to a channel."""
-        return (notice.id, channel) in self._started
+        return (notice.id, channel) in self._started_deliveries
 
-    def mark(self, notice: NoticeQueued, channel: str, state: Literal["started", "delivered"], now: int) -> None:
+    def record_delivery(
+        self, notice: NoticeQueued, channel: str, state: Literal["started", "delivered"], now: int
+    ) -> None:
         """Record the state of a delivery. Raises if another worker has taken over, so call it before sending."""
         key = f"{notice.id}/{channel}"
         fields = {"key": key, "cause": notice.id, "channel": channel, "state": state}
         self._write([derived_event(DeliveryChanged, key, state, now, book=notice.book, at=now, **fields)])
 
     def _stage(self, notice: NoticeQueued) -> None:
-        self._note(notice)
-        self._added.append(notice)
+        self._remember(notice)
+        self._uncommitted.append(notice)
 
-    def _note(self, notice: NoticeQueued) -> None:
+    def _remember(self, notice: NoticeQueued) -> None:
         self._notices[notice.id] = notice
         if notice.incident:
-            self.latest[notice.incident] = notice
+            self._latest_by_incident[notice.incident] = notice
 
-    def _write(self, events: Sequence[Change]) -> None:
-        with self._recording:
-            self._record(events)
+    def _write(self, changes: Sequence[Change]) -> None:
+        """Store changes in the log, and only then apply them in memory. Raises if another worker has taken over."""
+        with self._write_lock:
+            self._record(changes)
         with self._lock:
-            for event in events:
-                self._apply(event)
+            for change in changes:
+                self._apply(change)
 
-    def _apply(self, event: Change | None) -> None:
-        if isinstance(event, str):
-            self._forget(event)
-        elif isinstance(event, NoticeQueued):
-            for channel in event.channels:
-                self._pending[channel][event.id] = event
-        elif isinstance(event, AlertsScanned):
-            self.offsets = event.offsets
-        elif isinstance(event, DeliveryChanged) and event.state == "started":
-            self._started.add((event.cause, event.channel))
-        elif isinstance(event, DeliveryChanged):
-            self._started.discard((event.cause, event.channel))
-            self._pending[event.channel].pop(event.cause, None)
+    def _apply(self, change: Change | None) -> None:
+        """Update the pending deliveries and the scanned offsets with a stored change. A string is a deleted key."""
+        if isinstance(change, str):
+            self._forget(change)
+        elif isinstance(change, NoticeQueued):
+            for channel in change.channels:
+                self._pending_by_channel[channel][change.id] = change
+        elif isinstance(change, AlertsScanned):
+            self.offsets = change.offsets
+        elif isinstance(change, DeliveryChanged) and change.state == "started":
+            self._started_deliveries.add((change.cause, change.channel))
+        elif isinstance(change, DeliveryChanged):
+            self._started_deliveries.discard((change.cause, change.channel))
+            self._pending_by_channel[change.channel].pop(change.cause, None)
 
     def _forget(self, key: str) -> None:
+        """Drop the notice with this key from memory, with its pending deliveries. Other keys are ignored."""
         if notice := self._notices.pop(key, None):
-            if (last := self.latest.get(notice.incident)) and last.id == key:
-                del self.latest[notice.incident]
+            if (latest := self._latest_by_incident.get(notice.incident)) and latest.id == key:
+                del self._latest_by_incident[notice.incident]
             for channel in notice.channels:  # compaction may have removed the record of its delivery
-                self._pending[channel].pop(key, None)
+                self._pending_by_channel[channel].pop(key, None)
 
 
 def _keys_of(notice: NoticeQueued) -> list[str]:

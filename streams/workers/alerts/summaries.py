@@ -30,31 +30,39 @@ def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: 
     Raises if the log cannot be read.
     """
     due_at = outbox.routes.summary.last_before(now)
-    names = (book.name for book in registry.books if registry.started_at(book.name) < due_at)
-    blanks = (notice_of(f"{name}/summary/{due_at}", "summary", "info", "", at=now, book=name) for name in names)
-    due = [each for each in blanks if outbox.routes.channels_for(each) and not outbox.has(each)]
-    if not due:
+
+    # A book that started after the time of the summary gets its first one tomorrow.
+    book_names = (book.name for book in registry.books if registry.started_at(book.name) < due_at)
+    blank_notices = (
+        notice_of(f"{name}/summary/{due_at}", "summary", "info", "", at=now, book=name) for name in book_names
+    )
+    due_notices = [notice for notice in blank_notices if outbox.routes.channels_for(notice) and not outbox.has(notice)]
+    if not due_notices:
         return
-    since = outbox.routes.summary.last_before(due_at - 1)
+
+    previous_due_at = outbox.routes.summary.last_before(due_at - 1)
     with event_log.watcher() as watcher:
-        for notice in due:
+        for notice in due_notices:
             status = status_of(watcher.overview.books[notice.book], now)
-            lines = [_activity(event_log, status, since), *status.lines()]
+            lines = [_describe_activity(event_log, status, previous_due_at), *status.lines()]
             outbox.add(replace(notice, text=fitted(lines, MAX_NOTE_CHARS)), now)
 
 
-def _activity(event_log: EventLog, status: BookStatus, since: int) -> str:
-    """Return the profit, fills and fees since the last equity mark up to `since`, or else since the book began."""
-    start = "the start"
+def _describe_activity(event_log: EventLog, status: BookStatus, since: int) -> str:
+    """Return a line with the book's profit, fills and fees since `since`, or since its start if that is later."""
+    period_start = "the start"
     profit_before = Decimal(0)
-    fees = dict[str, Decimal]()
+    fee_by_fill = dict[str, Decimal]()
+
+    # Read backwards, collecting fills, as far as the sample of equity that begins the period.
     for event in chain.from_iterable(map(reversed, event_log.newest(PORTFOLIO, status.book))):
         if isinstance(event, EquityMarked) and event.observed_at <= since + MARK_DELAY_NS:
-            start = f"{formats.moment(event.observed_at)} UTC"
+            period_start = f"{formats.moment(event.observed_at)} UTC"
             profit_before = EquityPoint.of(event).profit
             break
         if isinstance(event, PositionChanged) and event.reason is None:
-            fees[event.id] = event.fee  # by id, because a restarted desk repeats its last events
+            fee_by_fill[event.id] = event.fee  # by id, because a restarted desk repeats its last events
+
     profit = "unknown" if status.pnl is None else f"{formats.signed(status.pnl - profit_before)} {status.currency}"
-    fills = f"{len(fees):,} fill{'s' * (len(fees) != 1)}"
-    return f"Since {start}: profit {profit}, {fills}, fees {formats.number(sum(fees.values()))}"
+    fills = f"{len(fee_by_fill):,} fill{'s' * (len(fee_by_fill) != 1)}"
+    return f"Since {period_start}: profit {profit}, {fills}, fees {formats.number(sum(fee_by_fill.values()))}"

@@ -48,19 +48,19 @@ from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox
 
 LAKE_S = 30.0
-_PLACES = partitions_of(READ)
-INCIDENT = "lake"
+_READ_PARTITIONS = partitions_of(READ)
+LAKE_INCIDENT = "lake"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")
 
 
 def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -> Membership:
-    """Return the worker part that delivers alerts. If several workers run it, one is active and the others stand by."""
+    """Return the service that delivers alerts. If several workers run it, one is active and the others stand by."""
     return Membership(kafka, "alerts", NOTICES, lambda _: Alerter(kafka, dispatch), health=health, worker=worker)
 
 
 def kafka_sentinel(kafka: Kafka, dispatch: Dispatch) -> Sentinel:
-    """Return the worker part that sends an alert when the Kafka cluster or one of its topics is unreachable."""
+    """Return the service that sends an alert when the Kafka cluster or one of its topics is unreachable."""
     return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, ORDERS, *READ)), dispatch)
 
 
@@ -71,11 +71,11 @@ class Alerter(Alerting):
         super().__init__(KafkaLog(kafka), dispatch)
         self._kafka = kafka
         self._transactions = TransactionWatch(kafka, (topic.name for topic in TOPICS))
-        self._staffed: set[str] = set()
+        self._roles_once_running: set[str] = set()
         self._lake_problems: list[OpenProblem] = []
-        self._lake_due_at = 0.0
+        self._next_lake_check_s = 0.0
         self._topic_problems: list[OpenProblem] = []
-        self._topics_due_at = 0.0
+        self._next_topic_check_s = 0.0
 
     def _open_outbox(self) -> Outbox:
         kafka = self._kafka
@@ -83,52 +83,71 @@ class Alerter(Alerting):
         self._producer = open_transactions(kafka, "alerts-0")
         self._cluster = Cluster(kafka)
         outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
-        self._lake = LakeLag(routes.lake_lag_min, is_late=INCIDENT in outbox.open_incidents())
+        self._lake = LakeLag(routes.lake_lag_min, is_late=LAKE_INCIDENT in outbox.open_incidents())
         return outbox
 
     def _scan(self, outbox: Outbox) -> Generator[bool]:
         with Reader(self._kafka, group="watcher", reset="earliest", finds_ends=True) as reader:
-            reader.assign(self._starts(reader, outbox.offsets))
+            reader.assign(self._start_offsets(reader, outbox.offsets))
             while True:
                 for message in reader.gather(POLL_S, 10_000):
                     self._on_record(reader.topic_of(message), message, outbox)
-                yield reader.at_end.issuperset(_PLACES)
+                yield reader.at_end.issuperset(_READ_PARTITIONS)
 
-    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
-        yield from self._role_problems(self._cluster, known)
-        if time.monotonic() >= self._topics_due_at:
-            self._topic_problems = topic_problems(self._kafka, known)
-            self._topics_due_at = time.monotonic() + topic_check.EVERY_S
+    def _transport_problems(self, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
+        """Yield Kafka's problems: roles without workers, a late archiver, unsafe topics and blocked partitions."""
+        yield from self._role_problems(self._cluster, open_incidents)
+
+        # The settings of topics are read only now and then. In between, the last result stands.
+        if time.monotonic() >= self._next_topic_check_s:
+            self._topic_problems = topic_problems(self._kafka, open_incidents)
+            self._next_topic_check_s = time.monotonic() + topic_check.EVERY_S
         yield from self._topic_problems
         for topic, blocked in groupby(self._transactions.blocked(), attrgetter("topic")):
             yield OpenProblem(f"blocked/{topic}", "partition", "critical", about_blocked([*blocked]))
 
-    def _starts(self, reader: Reader, saved: dict[str, int]) -> dict[tuple[str, int], int]:
-        """Return where to read each partition from.
+    def _start_offsets(self, reader: Reader, saved_offsets: dict[str, int]) -> dict[tuple[str, int], int]:
+        """Return the offset from which to read each partition, and set `_offsets` to where new events begin.
 
-        An offset beyond the end belongs to a topic that was deleted or restored. That topic is read again as far back
-        as the outbox remembers.
+        `saved_offsets` say how far earlier workers have scanned, by `topic/partition`.
         """
         now = time.time_ns()
-        bounds = bounds_of(self._kafka, _PLACES)
-        starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
-        names = {place: f"{place[0]}/{place[1]}" for place in partitions_of(SCANNED)}
-        back_ns = {place: KEEP_NS if name in saved else FIRST_SCAN_NS for place, name in names.items()}
-        starts |= reader.offsets_at({place: (now - back) // NS_PER_MS for place, back in back_ns.items()})
-        for place, name in names.items():
-            at = saved.get(name, starts[place])
-            starts[place] = self._offsets[name] = at if at <= bounds[place][1] else starts[place]
-        marks = reader.offsets_at(dict.fromkeys(partitions_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS))
-        return starts | {place: min(at, starts[place]) for place, at in marks.items()}
+        bounds = bounds_of(self._kafka, _READ_PARTITIONS)
+        end_offsets = {partition: end for partition, (_, end) in bounds.items()}
+
+        # The settings of all books are needed. Of journals, progress and executors, only the present counts.
+        starts = {(topic, number): 0 if topic == BOOKS else end for (topic, number), end in end_offsets.items()}
+
+        # A scanned topic continues at its saved offset. If that lies beyond the end, the topic was deleted or restored,
+        # and is read again as far back as the outbox recognizes repeats.
+        keys = {(topic, number): f"{topic}/{number}" for topic, number in partitions_of(SCANNED)}
+        fallback_times_ms = {
+            partition: (now - (KEEP_NS if key in saved_offsets else FIRST_SCAN_NS)) // NS_PER_MS
+            for partition, key in keys.items()
+        }
+        starts |= reader.offsets_at(fallback_times_ms)
+        for partition, key in keys.items():
+            if key in saved_offsets and saved_offsets[key] <= end_offsets[partition]:
+                starts[partition] = saved_offsets[key]
+            self._offsets[key] = starts[partition]
+
+        # Measuring losses takes a day of equity samples, even if they have been scanned before.
+        equity_times_ms = dict.fromkeys(partitions_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS)
+        for partition, offset in reader.offsets_at(equity_times_ms).items():
+            starts[partition] = min(offset, starts[partition])
+        return starts
 
     def _on_record(self, topic: str, message: Message, outbox: Outbox) -> None:
+        """Pass a Kafka record on to be watched and reported, and advance the scanned offset of its partition."""
         if topic == JOURNAL:
-            self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
+            _, written_at_ms = message.timestamp()
+            self._conditions.on_journal(message.value() or b"", written_at_ms * NS_PER_MS)
         elif event := read_trusted(message, Event):
-            name = f"{topic}/{message.partition()}"
+            partition_key = f"{topic}/{message.partition()}"
             offset = message.offset() or 0
-            if is_new := topic in SCANNED and offset >= self._offsets[name]:
-                self._offsets[name] = offset + 1
+            is_new = topic in SCANNED and offset >= self._offsets[partition_key]
+            if is_new:
+                self._offsets[partition_key] = offset + 1
             self._on_event(event, outbox, is_new=is_new)
 
     def _record(self, changes: Sequence[Change]) -> None:
@@ -137,58 +156,79 @@ class Alerter(Alerting):
         with transaction(self._producer) as producer:
             for change in changes:
                 if isinstance(change, str):
-                    producer.produce(topic, None, change, 0)
+                    producer.produce(topic, None, change, 0)  # a tombstone, which deletes this key
                 else:
                     produce(producer, topic, change, 0)
 
-    def _role_problems(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
-        """Yield the roles whose consumer group had members and has none now, and an archiver that is behind.
-
-        Kafka forgets an empty group in time.
-        """
+    def _role_problems(self, cluster: Cluster, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
+        """Yield a problem for each role whose last worker has stopped, and one if the archiver is behind."""
         groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
         for role in WATCHED_GROUPS:
             try:
                 group = groups[self._kafka.name(role)].result()
             except KafkaException as error:  # as while its coordinator moves; that must not stop all other alerts
                 log.warning("a role's workers are unknown", extra={"role": role, "error": str(error)})
-                if incident := known.get(f"role/{role}"):
-                    yield OpenProblem(incident.incident, incident.kind, incident.severity, incident.text)
-                yield from self._lake_problems if role == ARCHIVER_GROUP else ()
-                continue
-            if group.members or group.state == ConsumerGroupState.EMPTY:
-                self._staffed.add(role)
-            is_needed = role != "executor" or self._conditions.has_paper_book
-            if is_needed and not group.members and (role in self._staffed or f"role/{role}" in known):
-                severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
-                advice = (role == "executor" and why_unreachable(self._kafka, [ORDERS])) or "start one"
-                name = "paper executor" if role == "executor" else role
-                yield OpenProblem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
-            if role == ARCHIVER_GROUP:
-                assigned = [
-                    (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions
-                ]
-                yield from self._lake_lag(cluster, assigned)
 
-    def _lake_lag(self, cluster: Cluster, assigned: Sequence[PartitionId]) -> list[OpenProblem]:
-        if time.monotonic() >= self._lake_due_at:
-            self._lake_problems = self._lake.problems(progress_of(self._kafka, cluster, assigned), time.time_ns())
-            self._lake_due_at = time.monotonic() + LAKE_S
+                # Without news, what was reported stays open.
+                if incident := open_incidents.get(f"role/{role}"):
+                    yield OpenProblem(incident.incident, incident.kind, incident.severity, incident.text)
+                if role == ARCHIVER_GROUP:
+                    yield from self._lake_problems
+                continue
+
+            # An empty group once had members. Kafka forgets it in time, so it is remembered here.
+            if group.members or group.state == ConsumerGroupState.EMPTY:
+                self._roles_once_running.add(role)
+            has_run = role in self._roles_once_running or f"role/{role}" in open_incidents
+            is_needed = role != "executor" or self._conditions.has_paper_book  # this group is the paper executors'
+            if is_needed and has_run and not group.members:
+                yield self._stopped_role_problem(role)
+
+            if role == ARCHIVER_GROUP:
+                assigned_partitions = [
+                    (assigned.topic, assigned.partition)
+                    for member in group.members
+                    for assigned in member.assignment.topic_partitions
+                ]
+                yield from self._lake_lag_problems(cluster, assigned_partitions)
+
+    def _stopped_role_problem(self, role: str) -> OpenProblem:
+        """Return the problem that a role has no worker left, with advice on what to do."""
+        severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"  # trading needs no archiver
+        name, advice = role, "start one"
+        if role == "executor":
+            name = "paper executor"
+            advice = why_unreachable(self._kafka, [ORDERS]) or advice  # without its topic, a new one would not help
+        return OpenProblem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
+
+    def _lake_lag_problems(self, cluster: Cluster, assigned: Sequence[PartitionId]) -> list[OpenProblem]:
+        """Return a problem if the archivers are late with their `assigned` partitions, as measured every `LAKE_S`."""
+        if time.monotonic() >= self._next_lake_check_s:
+            self._lake_problems = self._lake.problems(archiver_progress(self._kafka, cluster, assigned), time.time_ns())
+            self._next_lake_check_s = time.monotonic() + LAKE_S
         return self._lake_problems
 
 
-def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[OpenProblem]:
-    """Return the topics' unsafe settings. While they cannot be read, the `known` incidents about them stay open."""
-    kept = [OpenProblem(name, x.kind, x.severity, x.text) for name, x in known.items() if name.startswith("topics/")]
+def topic_problems(kafka: Kafka, open_incidents: Mapping[str, NoticeQueued]) -> list[OpenProblem]:
+    """Return the topics' unsafe settings. While they cannot be read, the open incidents about them stay open."""
+    reported_problems = [
+        OpenProblem(name, notice.kind, notice.severity, notice.text)
+        for name, notice in open_incidents.items()
+        if name.startswith("topics/")
+    ]
     try:
-        unsafe, unchecked = topic_check.check_topics(kafka)
+        unsafe_settings, why_unchecked = topic_check.check_topics(kafka)
     except KafkaError:  # the sentinel reports it
-        return kept
-    # Without the command itself, which would not survive the defusing of links.
-    texts = [f"{fault}; `quorum status` shows how to correct it" for fault, _ in explained(unsafe)]
-    # Named by their text, so that an open incident does not hide the same fault in one more topic.
-    found = [OpenProblem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]
-    return [*kept, *found, OpenProblem("topics/unchecked", "topic", "warning", unchecked)] if unchecked else found
+        return reported_problems
+
+    # The correcting command is left out, because it would not survive the defusing of links.
+    texts = [f"{fault}; `quorum status` shows how to correct it" for fault, _ in explained(unsafe_settings)]
+
+    # Incidents are named by their text, so that an open one does not hide the same fault in one more topic.
+    problems = [OpenProblem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]
+    if why_unchecked:
+        return [*reported_problems, *problems, OpenProblem("topics/unchecked", "topic", "warning", why_unchecked)]
+    return problems
 
 
 def _change_of(message: Message) -> Change | None:
@@ -202,48 +242,63 @@ class LakeLag:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
         self._limit_min = limit_min
         self._is_late = is_late
-        self._goals: dict[PartitionId, int] = {}
-        self._set_at = 0
+        self._target_offsets: dict[PartitionId, int] = {}
+        self._targets_set_at = 0
 
     def problems(self, progress: Mapping[PartitionId, tuple[int, int]], now: int) -> list[OpenProblem]:
         """Return one problem if archiving is overdue, or an empty list.
 
         `progress` maps each partition to its archived offset and its end offset.
         """
-        behind = [place for place, (at, end) in progress.items() if at < min(end, self._goals.get(place, 0))]
-        is_overdue = now - self._set_at > self._limit_min * NS_PER_MIN
+        # The targets are the end offsets of an earlier call. The lag is the time taken to archive up to them.
+        behind = [
+            partition
+            for partition, (archived, end) in progress.items()
+            if archived < min(end, self._target_offsets.get(partition, 0))
+        ]
+        is_overdue = now - self._targets_set_at > self._limit_min * NS_PER_MIN
         if behind:
-            self._is_late |= is_overdue
+            if is_overdue:
+                self._is_late = True
         elif progress:  # it is empty while an archiver restarts
-            if self._goals:
-                self._is_late &= is_overdue
-            self._goals = {place: end for place, (_, end) in progress.items()}
-            self._set_at = now
+            # Only targets that were reached in time end the problem.
+            if self._target_offsets and not is_overdue:
+                self._is_late = False
+            self._target_offsets = {partition: end for partition, (_, end) in progress.items()}
+            self._targets_set_at = now
+
         if not self._is_late:
             return []
-        names = ", ".join(f"{topic}/{n}" for topic, n in sorted(behind)[:MAX_NAMED]) or "some partitions"
+        names = ", ".join(f"{topic}/{number}" for topic, number in sorted(behind)[:MAX_NAMED]) or "some partitions"
         more = f" and {len(behind) - MAX_NAMED} more" if len(behind) > MAX_NAMED else ""
         text = f"records of {names}{more} have waited over {self._limit_min} minutes for the archiver; read its log"
-        return [OpenProblem(INCIDENT, "lake", "warning", text)]
+        return [OpenProblem(LAKE_INCIDENT, "lake", "warning", text)]
 
 
-def progress_of(
+def archiver_progress(
     kafka: Kafka, cluster: Cluster, assigned: Collection[PartitionId]
 ) -> dict[PartitionId, tuple[int, int]]:
     """Return the archived offset and the end offset of each partition in `assigned`; empty if Kafka fails.
 
     Topic names include the namespace in `assigned`, but not in the result.
     """
-    topics = {kafka.name(topic.name): topic.name for topic in TOPICS}
-    places = [(topics[name], n) for name, n in assigned if name in topics]
-    if not places:
+    topic_by_full_name = {kafka.name(topic.name): topic.name for topic in TOPICS}
+    partitions = [
+        (topic_by_full_name[full_name], number) for full_name, number in assigned if full_name in topic_by_full_name
+    ]
+    if not partitions:
         return {}
     query = ConsumerGroupTopicPartitions(kafka.name(ARCHIVER_GROUP))
     try:
         (answer,) = cluster.admin.list_consumer_group_offsets([query], request_timeout=REQUEST_TIMEOUT_S).values()
-        committed = {(topics.get(at.topic), at.partition): at.offset for at in answer.result().topic_partitions}
-        bounds = bounds_of(kafka, places)
+        committed = {
+            (topic_by_full_name.get(commit.topic), commit.partition): commit.offset
+            for commit in answer.result().topic_partitions
+        }
+        bounds = bounds_of(kafka, partitions)
     except (KafkaError, KafkaException) as error:  # one unreachable partition must not stop all other alerts
         log.warning("the lake's lag is unknown", extra={"error": str(error)})
         return {}
-    return {place: (committed.get(place, low), high) for place, (low, high) in bounds.items()}
+
+    # Where the archivers have committed nothing, they are at the oldest record.
+    return {partition: (committed.get(partition, low), high) for partition, (low, high) in bounds.items()}

@@ -193,7 +193,7 @@ class Measurer:
         hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
         day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
         self._spending.write(DailySpending(now // NS_PER_DAY, day))
-        self._circuit.began(id, now)
+        self._circuit.record_start(id, now)
         until = time.monotonic() + HOUR_S
         scores: list[float] = []
         paid = NOTHING
@@ -205,12 +205,12 @@ class Measurer:
             if error.reply == FREE:  # the call was not accepted, so it is free
                 paid -= cost(call)
             outside = error.outcome in ("throttled", "timeout", "unavailable")
-            self._circuit.ended(id, worked=False if outside else None, now=self._clock())
+            self._circuit.record_result(id, worked=False if outside else None, now=self._clock())
             raise
         finally:
             budget.settle(hold, paid)
             COMPREHEND_USD.inc(float(paid))
-        self._circuit.ended(id, worked=True, now=self._clock())
+        self._circuit.record_result(id, worked=True, now=self._clock())
         return scores
 
 

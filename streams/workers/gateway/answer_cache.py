@@ -20,7 +20,7 @@ MAX_ANSWERS = 20_000
 """Maximum number of answers. The least recently used one is evicted."""
 
 
-class Key(NamedTuple):
+class CacheKey(NamedTuple):
     """The cache key of a model's answer: the model, and the digests of its parameters and of the prompt as sent."""
 
     model: str
@@ -34,40 +34,41 @@ class Key(NamedTuple):
     """
 
 
-class Recall:
+class AnswerCache:
     """Caches the models' answers by question. Failures are not cached, so their questions are asked again."""
 
     def __init__(self, books: Sequence[Book], max_answers: int = MAX_ANSWERS) -> None:
         """Start empty."""
         self._max_answers = max_answers
         self._parameters = {book.name: parameters_of(book) for book in books}
-        self._functions = {
+        self._uncacheable_models = {
             (book.name, name) for book in books for name, model in book.models.items() if model.code or model.tools
         }
-        self._answers: OrderedDict[Key, VerdictGiven] = OrderedDict()
+        self._answers: OrderedDict[CacheKey, VerdictGiven] = OrderedDict()
 
     def __len__(self) -> int:
         """Return the number of answers."""
         return len(self._answers)
 
-    def key(self, request: VerdictRequested) -> Key | None:
-        """Return the key of a request to an outside model; None if its prompt cannot be rendered.
-
-        A Python voter, or one with tools, has no key either: it sees more than the rendered prompt. Nor has a
-        masked portfolio, in which the same names may stand for other instruments.
-        """
-        if (request.book, request.model) in self._functions or (
-            request.instrument == PORTFOLIO and masked_close(request)
-        ):
+    def key(self, request: VerdictRequested) -> CacheKey | None:
+        """Return the cache key of a request to an outside model, or None if its answer must not be cached."""
+        # A Python voter, or one with tools, sees more than the rendered prompt.
+        if (request.book, request.model) in self._uncacheable_models:
             return None
+
+        # In a masked portfolio, the same names may stand for other instruments the next time.
+        if request.instrument == PORTFOLIO and masked_close(request):
+            return None
+
         try:
-            sent = sent_sha256(render(request))
+            prompt_digest = sent_sha256(render(request))
         except Exception:  # noqa: BLE001 - this request fails when its model is asked, without affecting others
             return None
-        return Key(request.model, self._parameters[request.book][request.model], sent, masked_close(request))
+        parameters_digest = self._parameters[request.book][request.model]
+        return CacheKey(request.model, parameters_digest, prompt_digest, masked_close(request))
 
-    def add(self, key: Key, verdict: VerdictGiven) -> None:
-        """Cache an answer, unless it is itself a repeat of a cached answer."""
+    def add(self, key: CacheKey, verdict: VerdictGiven) -> None:
+        """Cache an answer, and evict the least recently used one if the cache is full. A reused answer is ignored."""
         if verdict.repeats:
             return
         self._answers[key] = verdict
@@ -75,15 +76,15 @@ class Recall:
         if len(self._answers) > self._max_answers:
             self._answers.popitem(last=False)
 
-    def find(self, key: Key) -> VerdictGiven | None:
+    def find(self, key: CacheKey) -> VerdictGiven | None:
         """Return the latest answer to a question, or None."""
-        found = self._answers.get(key)
-        if found is not None:
+        verdict = self._answers.get(key)
+        if verdict is not None:
             self._answers.move_to_end(key)
-        return found
+        return verdict
 
 
-def repeated(recorded: VerdictGiven, request: VerdictRequested, latency_ms: int) -> Verdict:
+def reused_verdict(recorded: VerdictGiven, request: VerdictRequested, latency_ms: int) -> Verdict:
     """Return a recorded answer as the verdict on `request`, observed `latency_ms` after it and at no cost."""
-    free = replace(recorded, repeats=recorded.id, prompt_tokens=0, reply_tokens=0, cost_usd=NOTHING)
-    return as_answer_to(replace(free, prompt_sha256=request.prompt_sha256, latency_ms=latency_ms), request)
+    free_verdict = replace(recorded, repeats=recorded.id, prompt_tokens=0, reply_tokens=0, cost_usd=NOTHING)
+    return as_answer_to(replace(free_verdict, prompt_sha256=request.prompt_sha256, latency_ms=latency_ms), request)

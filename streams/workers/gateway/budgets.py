@@ -61,14 +61,15 @@ class BudgetAccount:
             log.append(event)
         elif isinstance(event, ModelCallStarted):
             raise LogError(f"no call was made: book {self.book.name} belongs to another gateway now")
+
         if isinstance(event, ModelCallStarted):
-            if event.attempt > 1:
+            if event.attempt > 1:  # the gateway has counted only the first attempt against the rate limit
                 self._retries.put(event)
         elif isinstance(event, ModelCallEnded):
             metrics.model_call(self.book.models[event.model].kind, event)
 
-    def retries(self) -> Iterator[ModelCallStarted]:
-        """Return new retries, which are not yet counted against the model's rate limit."""
+    def take_retries(self) -> Iterator[ModelCallStarted]:
+        """Yield and remove the retries that are not yet counted against their model's rate limit."""
         return drained(self._retries)
 
     def update_metrics(self) -> None:
@@ -78,14 +79,22 @@ class BudgetAccount:
             metrics.CAP_USED.labels(self.book.name, cap.model, cap.span).set(share)
 
     def _on_cap_alert(self, alert: CapAlert) -> None:
+        """Raise an alert that spending is near a cap or has reached it, once for each hour or day."""
         now = self._clock()
         span_ns = SPAN_NS.get(alert.span, 0)
-        window = alert.at // span_ns if span_ns else 0
-        if span_ns and window != now // span_ns:
-            return  # a past hour or day, which raised its own alert
-        cause = f"{self.book.name}/{alert.model}/{alert.span}/{window}/{'reached' if alert.reached else 'near'}"
-        cause += "/without-consent" * alert.lacks_consent
-        self._alert(alert_of(self.book.name, cause, now, "critical" if alert.reached else "warning", alert.text))
+        period_number = alert.at // span_ns if span_ns else 0
+
+        # Reading earlier calls back also crosses the caps of past periods, which have had their alerts.
+        if span_ns and period_number != now // span_ns:
+            return
+
+        # The alert's id is derived from this text, so a repeat is recognized.
+        level = "reached" if alert.reached else "near"
+        cause = f"{self.book.name}/{alert.model}/{alert.span}/{period_number}/{level}"
+        if alert.lacks_consent:
+            cause += "/without-consent"
+        severity: Severity = "critical" if alert.reached else "warning"
+        self._alert(alert_of(self.book.name, cause, now, severity, alert.text))
 
 
 def alert_of(book: str, cause: str, now: int, severity: Severity, text: str) -> AlertRaised:

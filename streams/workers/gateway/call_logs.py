@@ -55,12 +55,12 @@ class CallLog:
         """Take over the log and fence its previous writer. Raises KafkaException if the cluster fails."""
         self._kafka = kafka
         self._partition = partition
-        self._writer = writer
+        self._writer_id = writer
         self._queue: SimpleQueue[_PendingWrite | None] = SimpleQueue()
         self.failure = ""
         """Why the log can no longer be written; empty while it can."""
         self._producer = open_transactions(kafka, f"{CALLS}-{partition}")
-        self._thread = threading.Thread(target=self._run, name=f"calls-{partition}", daemon=True)
+        self._thread = threading.Thread(target=self._write_until_closed, name=f"calls-{partition}", daemon=True)
         self._thread.start()
 
     def append(self, event: CallEvent) -> None:
@@ -74,7 +74,7 @@ class CallLog:
         if isinstance(event, ModelCallStarted):
             if not self.failure:
                 pending.done.wait(CONFIRM_S)
-            if pending.failure:
+            if pending.failure:  # it stays set until the writer has stored the event
                 raise KafkaError(f"no call was made: {self.failure or pending.failure}")
 
     def close(self) -> None:
@@ -85,30 +85,37 @@ class CallLog:
         """Wait for the writer to stop."""
         self._thread.join(CONFIRM_S)
 
-    def _run(self) -> None:
-        """Write all that is queued, up to the None of `close`. After that or a failure, refuse what is left."""
+    def _write_until_closed(self) -> None:
+        """Write the queued events in batches. After `close` or a failure, fail the writes that are still queued."""
         while not self.failure:
+            # Wait for one event, then add those that have queued up meanwhile. `close` queues a None.
             queued = [self._queue.get(), *islice(drained(self._queue), MAX_BATCH - 1)]
-            batch = cast("list[_PendingWrite]", queued[: queued.index(None)] if None in queued else queued)
+            is_closing = None in queued
+            batch_size = queued.index(None) if is_closing else len(queued)
+            batch = cast("list[_PendingWrite]", queued[:batch_size])
+
             failure = self._write(batch) if batch else ""
-            _release(batch, failure)
-            if failure or None in queued:
+            _wake_waiters(batch, failure)
+
+            if failure or is_closing:
                 self.failure = failure or "the log of calls is closed"
-                _release([*queued[len(batch) :], *drained(self._queue)], self.failure)
+                _wake_waiters([*queued[batch_size:], *drained(self._queue)], self.failure)
 
     def _write(self, batch: list[_PendingWrite]) -> str:
         """Write a batch in one transaction. Return why it failed, or an empty string."""
         try:
             with transaction(self._producer) as producer:
                 for pending in batch:
-                    produce(producer, self._kafka.name(CALLS), pending.event, self._partition, (WRITER, self._writer))
+                    produce(
+                        producer, self._kafka.name(CALLS), pending.event, self._partition, (WRITER, self._writer_id)
+                    )
         except (KafkaException, KafkaError, BufferError) as error:
             reason = error.args[0].str() if isinstance(error, KafkaException) else str(error)
             return f"the log of model calls of partition {self._partition} cannot be written: {reason}"
         return ""
 
 
-def _release(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
+def _wake_waiters(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
     for pending in filter(None, waiting):
         pending.failure = failure
         pending.done.set()
@@ -135,52 +142,54 @@ class CallLogs:
     def __init__(self, kafka: Kafka, accounts: Mapping[str, BudgetAccount], clock: Callable[[], int]) -> None:
         """`accounts` are those of all books, by name. Each gets its partition's log while this gateway has that."""
         self._kafka = kafka
-        self._books = accounts
+        self._accounts = accounts
         self._clock = clock
-        self._writer = secrets.token_hex(8)
+        self._writer_id = secrets.token_hex(8)
         self._partitions = set(map(partition_of, accounts))
         self._logs: dict[int, CallLog] = {}
-        self._offsets: dict[int, int] = {}
-        self._opening: dict[int, int] = {}
+        self._next_read_offsets: dict[int, int] = {}
+        self._generation_by_opening_partition: dict[int, int] = {}
         self._generation = 0
-        self._open_requests: SimpleQueue[tuple[int, list[int]]] = SimpleQueue()
+        self._takeover_requests: SimpleQueue[tuple[int, list[int]] | None] = SimpleQueue()
+        """Each request is a generation with its partitions. None ends the background thread."""
         self._opened: SimpleQueue[OpenedLogs | Exception] = SimpleQueue()
-        if self._books:
-            threading.Thread(target=self._open_all, name="accounts", daemon=True).start()
+        if self._accounts:
+            threading.Thread(target=self._serve_takeovers, name="accounts", daemon=True).start()
 
     def open(self, partitions: Iterable[int]) -> None:
         """Start taking over the call logs of partitions."""
         assigned = sorted(self._partitions.intersection(partitions))
         if assigned:
             self._generation += 1
-            self._opening |= dict.fromkeys(assigned, self._generation)
-            self._open_requests.put((self._generation, assigned))
+            self._generation_by_opening_partition |= dict.fromkeys(assigned, self._generation)
+            self._takeover_requests.put((self._generation, assigned))
 
     @property
     def opening(self) -> list[int]:
         """Partitions not yet taken over. Any thread may read it."""
-        return sorted(self._opening)
+        return sorted(self._generation_by_opening_partition)
 
-    def opened(self) -> list[OpenedLogs]:
+    def take_opened(self) -> list[OpenedLogs]:
         """Return the call logs whose takeover has finished since the last call; pass each result to `admit`.
 
         Raises the error if reading or writing a log failed.
         """
-        found: list[OpenedLogs] = []
+        takeovers: list[OpenedLogs] = []
         for result in drained(self._opened):
             if isinstance(result, Exception):
                 raise result
-            found.append(result)
+            takeovers.append(result)
+
         for log in self._logs.values():
             if log.failure:
                 raise KafkaError(log.failure)
-        return found
+        return takeovers
 
     def admit(self, opened: OpenedLogs) -> None:
         """Allow model calls for the books of newly opened logs. Close the logs of partitions that were lost since."""
         for partition, log in opened.logs.items():
-            if self._opening.get(partition) == opened.generation:
-                del self._opening[partition]
+            if self._generation_by_opening_partition.get(partition) == opened.generation:
+                del self._generation_by_opening_partition[partition]
                 self._logs[partition] = log
                 for account in self._accounts_in(partition):
                     account.log = log
@@ -189,73 +198,84 @@ class CallLogs:
 
     def close(self, partitions: Iterable[int]) -> list[CallLog]:
         """Disable calls for the books of these partitions, and return the logs that are closing."""
-        closing = []
+        closing_logs = []
         for partition in partitions:
-            self._opening.pop(partition, None)
+            self._generation_by_opening_partition.pop(partition, None)
             if partition in self._logs:
-                closing.append(self._logs.pop(partition))
+                closing_logs.append(self._logs.pop(partition))
             for account in self._accounts_in(partition):
                 account.log = None
                 metrics.remove_series(metrics.CAP_USED, {account.book.name})
-        for log in closing:
+        for log in closing_logs:
             log.close()
-        return closing
+        return closing_logs
 
     def end(self) -> None:
         """Close all logs and wait for their writers."""
-        self._open_requests.put((0, []))
+        self._takeover_requests.put(None)
         for log in self.close(self._partitions):
             log.join()
         for result in drained(self._opened):
-            for unused in result.logs.values() if isinstance(result, OpenedLogs) else ():
-                unused.close()
+            if isinstance(result, OpenedLogs):  # taken over, but never admitted
+                for log in result.logs.values():
+                    log.close()
 
     def _accounts_in(self, partition: int) -> list[BudgetAccount]:
-        return [account for name, account in self._books.items() if partition_of(name) == partition]
+        return [account for name, account in self._accounts.items() if partition_of(name) == partition]
 
     # Reading history, in a background thread
 
-    def _open_all(self) -> None:
-        while (request := self._open_requests.get())[1]:
+    def _serve_takeovers(self) -> None:
+        """Take over the requested partitions in turn, and queue each result, until `end` or the first error."""
+        while request := self._takeover_requests.get():
+            generation, partitions = request
             try:
-                self._opened.put(self._open(*request))
+                self._opened.put(self._take_over(generation, partitions))
             except Exception as error:  # noqa: BLE001 - the gateway's thread raises it
                 self._opened.put(error)
                 return
 
-    def _open(self, generation: int, partitions: list[int]) -> OpenedLogs:
-        """Fence the previous writers before reading, so that they cannot add calls that are missed."""
-        logs = {partition: CallLog(self._kafka, partition, self._writer) for partition in partitions}
+    def _take_over(self, generation: int, partitions: list[int]) -> OpenedLogs:
+        """Open the call logs of partitions, and read the last day's calls and verdicts of their books."""
+        # Opening a log fences its previous writer. That comes first, so that no call is added after the reading.
+        logs = {partition: CallLog(self._kafka, partition, self._writer_id) for partition in partitions}
+
         since_ms = (self._clock() - HISTORY_NS) // NS_PER_MS
-        started = [call for partition in partitions for call in self._read_calls(partition, since_ms)]
-        names = {account.book.name for partition in partitions for account in self._accounts_in(partition)}
-        return OpenedLogs(logs, generation, started, self._read_verdicts(names, since_ms))
+        started_calls = [call for partition in partitions for call in self._read_calls(partition, since_ms)]
+        book_names = {account.book.name for partition in partitions for account in self._accounts_in(partition)}
+        return OpenedLogs(logs, generation, started_calls, self._read_verdicts(book_names, since_ms))
 
     def _read_calls(self, partition: int, since_ms: int) -> list[ModelCallStarted]:
-        """Count what other processes spent, and return the calls that they started."""
-        start = self._offsets.get(partition)
-        if start is None:
-            start = offset_at(self._kafka, CALLS, partition, since_ms)
-        started: list[ModelCallStarted] = []
-        for message in read_back(self._kafka, CALLS, partition, start):
+        """Charge the calls of other processes in a partition to their books' budgets, and return their starts."""
+        # A partition that this gateway has had before is read on from there, so that nothing is charged twice.
+        start_offset = self._next_read_offsets.get(partition)
+        if start_offset is None:
+            start_offset = offset_at(self._kafka, CALLS, partition, since_ms)
+
+        started_calls: list[ModelCallStarted] = []
+        for message in read_back(self._kafka, CALLS, partition, start_offset):
             call = read_trusted(message, Event)
             offset = cast("int", message.offset())
             if not isinstance(call, CallEvent):
-                place = f"{CALLS}/{partition}/{offset}"
-                raise KafkaError(f"{place}: not a model call, so past spending is unknown; delete this record")
-            self._offsets[partition] = offset + 1
-            account = self._books.get(call.book)
-            if not (account and isinstance(call, ModelCall)) or header_of(message, WRITER) == self._writer.encode():
+                location = f"{CALLS}/{partition}/{offset}"
+                raise KafkaError(f"{location}: not a model call, so past spending is unknown; delete this record")
+            self._next_read_offsets[partition] = offset + 1
+
+            account = self._accounts.get(call.book)
+            if account is None or not isinstance(call, ModelCall):
+                continue
+            if header_of(message, WRITER) == self._writer_id.encode():  # charged when this process made it
                 continue
             account.budget.apply(call)
             if isinstance(call, ModelCallStarted):
-                started.append(call)
-        return started
+                started_calls.append(call)
+        return started_calls
 
-    def _read_verdicts(self, books: set[str], since_ms: int) -> list[VerdictGiven | VerdictFailed]:
+    def _read_verdicts(self, book_names: set[str], since_ms: int) -> list[VerdictGiven | VerdictFailed]:
+        """Return the verdicts of these books since a time, from all partitions."""
         return [
             event
-            for place in current_partitions(self._kafka, [VERDICTS])
-            for event in read_events(self._kafka, *place, Event, offset_at(self._kafka, *place, since_ms))
-            if isinstance(event, VerdictGiven | VerdictFailed) and event.book in books
+            for partition in current_partitions(self._kafka, [VERDICTS])
+            for event in read_events(self._kafka, *partition, Event, offset_at(self._kafka, *partition, since_ms))
+            if isinstance(event, VerdictGiven | VerdictFailed) and event.book in book_names
         ]

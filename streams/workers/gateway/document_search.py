@@ -12,7 +12,7 @@ from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.fields import as_name
 
 
-class Searching:
+class DocumentSearch:
     """Searches the books' documents for passages to put in prompts, on a background thread.
 
     A search that a crash loses is not repeated: the desk then asks its question without passages.
@@ -23,20 +23,22 @@ class Searching:
         self._books = {book.name: book for book in books if book.retrieves}
         self._clock = clock
         self._pool = ThreadPoolExecutor(1, "documents")
-        self.open: list[Future[PassagesRetrieved | None]] = []
+        self.pending: list[Future[PassagesRetrieved | None]] = []
         for book in self._books.values():
-            self._pool.submit(_load, book)
+            self._pool.submit(_load_embedding_model, book)
 
     def start(self, request: PassagesRequested) -> None:
         """Queue a search."""
-        self.open.append(self._pool.submit(self._answer, request))
+        self.pending.append(self._pool.submit(self._search, request))
 
-    def _answer(self, request: PassagesRequested) -> PassagesRetrieved | None:
+    def _search(self, request: PassagesRequested) -> PassagesRetrieved | None:
+        """Return the passages for a request, or why there are none. Return None if its deadline has passed."""
         if request.deadline_at <= self._clock():
             return None
         book = self._books[request.book]
         try:
-            if unbudgeted_searches(book) - {*book.budget.agreed}:
+            # A search that costs money needs a budget or the consent of the user.
+            if unbudgeted_searches(book) - set(book.budget.agreed):
                 return request.answer(self._clock(), failure=as_name(f"{NEEDS_CONSENT}: write documents.per_day_usd"))
             passages = passages_for(book, request)
         except Exception as error:  # noqa: BLE001 - the votes go on, whatever fails here
@@ -46,16 +48,16 @@ class Searching:
 
     def answers(self) -> list[PassagesRetrieved]:
         """Return the results of the document searches that have finished since the last call, in order of request."""
-        done = []
-        while self.open and self.open[0].done():
-            done.append(self.open.pop(0).result())
-        return [each for each in done if each]
+        results = []
+        while self.pending and self.pending[0].done():
+            results.append(self.pending.pop(0).result())
+        return [result for result in results if result]  # a search that came too late has none
 
     def close(self) -> None:
         """Drop the searches that have not begun."""
         self._pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _load(book: Book) -> None:
+def _load_embedding_model(book: Book) -> None:
     if library := library_of(book):
         embeddings.embedder(library.model)

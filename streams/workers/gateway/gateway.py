@@ -8,7 +8,7 @@ drop the second answer. Unreadable requests go to the dead-letter topic.
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from logging import getLogger
-from typing import cast
+from typing import NamedTuple, cast
 
 from confluent_kafka import Consumer, Message, TopicPartition
 
@@ -41,6 +41,11 @@ COMMIT_EVERY_S = 0.5
 log = getLogger("quorum.gateway")
 
 
+class _RecordPosition(NamedTuple):
+    partition: int
+    offset: int
+
+
 class OffsetTracker:
     """Tracks which records are unfinished, and so how far each partition may be committed."""
 
@@ -49,18 +54,18 @@ class OffsetTracker:
         self._next_offset: dict[int, int] = {}
         self._unfinished: dict[int, dict[int, set[str]]] = {}
 
-    def add(self, partition: int, offset: int, requests: Collection[str]) -> None:
+    def add(self, partition: int, offset: int, request_ids: Collection[str]) -> None:
         """Register a record with the ids of its open requests. Records of a partition are read in order."""
         self._next_offset[partition] = offset + 1
         unfinished = self._unfinished.setdefault(partition, {})
-        if requests:
-            unfinished[offset] = set(requests)
+        if request_ids:
+            unfinished[offset] = set(request_ids)
 
-    def done(self, partition: int, offset: int, request: str) -> None:
+    def done(self, partition: int, offset: int, request_id: str) -> None:
         """Mark one of a record's requests as finished. Ignored if its partition has moved to another gateway."""
-        if requests := self._unfinished.get(partition, {}).get(offset):
-            requests.discard(request)
-            if not requests:
+        if open_ids := self._unfinished.get(partition, {}).get(offset):
+            open_ids.discard(request_id)
+            if not open_ids:
                 del self._unfinished[partition][offset]
 
     def positions(self) -> dict[int, int]:
@@ -105,17 +110,18 @@ class KafkaGateway(WorkerService):
             book.name: ReplayGateway(book, rehearsal, voters(book)) for book in books if rehearsal is not None
         }
         self._is_rehearsal = rehearsal is not None
-        live = [] if self._is_rehearsal else list(books)
+        live_books = [] if self._is_rehearsal else list(books)
         outside = outside or live_clients(KafkaLog(kafka))
         self._answering = Answering(
-            live, self._publish, clock, on_finished=self._finish, voters=voters, outside=outside
+            live_books, self._publish, clock, on_finished=self._finish, voters=voters, outside=outside
         )
-        self._calls = CallLogs(kafka, self._answering.accounts, clock)
-        self._assigned: set[int] = set()
+        self._call_logs = CallLogs(kafka, self._answering.accounts, clock)
+        self._assigned_partitions: set[int] = set()
         self._offset_tracker = OffsetTracker()
-        self._offsets_by_request: dict[str, list[tuple[int, int]]] = {}
-        self._committed: dict[int, int] = {}
-        self._next_commit = 0.0
+        self._records_by_request: dict[str, list[_RecordPosition]] = {}
+        """Where each open request was read. A desk that restarts may send a request more than once."""
+        self._committed_offsets: dict[int, int] = {}
+        self._next_commit_s = 0.0
         if health is not None and not self._is_rehearsal:
             health.probe("gateway", self._why_not_ready)
             health.show("circuits", self._answering.circuit_states)
@@ -128,7 +134,7 @@ class KafkaGateway(WorkerService):
     @property
     def partitions(self) -> list[int]:
         """Partitions assigned to this gateway, sorted."""
-        return sorted(self._assigned)
+        return sorted(self._assigned_partitions)
 
     def turns(self) -> Turns:
         """Answer requests. Raises KafkaException or KafkaError if the cluster fails.
@@ -142,54 +148,70 @@ class KafkaGateway(WorkerService):
             with until_stopped():
                 while True:
                     yield 0
-                    self._turn()
+                    self._poll_and_answer()
             self._answering.drain()
         finally:
             self._answering.close()
-            self._calls.end()
+            self._call_logs.end()
             self._reader.close()
 
-    def _turn(self) -> None:
+    def _poll_and_answer(self) -> None:
+        """Read new requests, publish the verdicts that are ready, and now and then commit the offsets."""
         for message in self._reader.poll(self._answering.wait_s, MAX_POLL_RECORDS):
-            self._process(message)
-        for opened in self._calls.opened():
+            self._accept_record(message)
+
+        # A new partition's models may be called only once its earlier calls and answers are loaded.
+        for opened in self._call_logs.take_opened():
             self._answering.remember(opened.started, opened.verdicts)
-            self._calls.admit(opened)
+            self._call_logs.admit(opened)
         self._answering.step()
-        if time.monotonic() >= self._next_commit:
+
+        if time.monotonic() >= self._next_commit_s:
             self._commit()
             for account in self._answering.accounts.values():
                 account.update_metrics()
 
-    def _process(self, message: Message) -> None:
-        place = cast("int", message.partition()), cast("int", message.offset())
-        record = RawRecord(REQUESTS, *place, message.timestamp()[1], message.value())
+    def _accept_record(self, message: Message) -> None:
+        """Start the model calls or the document search that a record asks for. A bad record becomes a dead letter."""
+        position = _RecordPosition(cast("int", message.partition()), cast("int", message.offset()))
+        _, written_at_ms = message.timestamp()
+        record = RawRecord(REQUESTS, position.partition, position.offset, written_at_ms, message.value())
         try:
-            asked = _asked(record)
+            event = _decode_request(record)
         except RefusedError as refused:
             letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
             self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
-            asked = None
-        if isinstance(asked, PassagesRequested):
-            self._answering.searching.start(asked)
-        requests = asked.requests() if isinstance(asked, QuestionAsked) else []
-        requests = [each for each in requests if not self._answering.is_answered(each.id)]
-        self._offset_tracker.add(*place, [each.id for each in requests])
-        for request in requests:
-            self._open(request, place)
+            event = None
 
-    def _open(self, request: VerdictRequested, place: tuple[int, int]) -> None:
-        self._offsets_by_request.setdefault(request.id, []).append(place)
+        # A question holds one request for each model. Some may have been answered before a restart.
+        requests: list[VerdictRequested] = []
+        if isinstance(event, QuestionAsked):
+            requests = [request for request in event.requests() if not self._answering.is_answered(request.id)]
+        elif isinstance(event, PassagesRequested):
+            self._answering.searching.start(event)
+
+        # A record without open requests is tracked too, so that the committed offset moves past it.
+        self._offset_tracker.add(position.partition, position.offset, [request.id for request in requests])
+        for request in requests:
+            self._start_request(request, position)
+
+    def _start_request(self, request: VerdictRequested, position: _RecordPosition) -> None:
+        """Start answering a request, and remember its record so that the offset can be committed afterwards."""
+        self._records_by_request.setdefault(request.id, []).append(position)
+        is_outside_model = (request.book, request.model) in self._answering.outside
         if self._is_rehearsal:
-            self._answering.give(self._replay(request))
-        elif (request.book, request.model) in self._answering.outside and place[0] != partition_of(request.book):
+            self._answering.add_verdict(self._replay(request))
+        elif is_outside_model and position.partition != partition_of(request.book):
+            # Only the gateway with the book's partition may spend its budget.
             latency = latency_ms(request, self._clock())
-            self._answering.give(failed(request, "unavailable", latency, "lies in another partition than its book's"))
+            failure = failed(request, "unavailable", latency, "lies in another partition than its book's")
+            self._answering.add_verdict(failure)
         else:
             self._answering.ask(request)
 
     def _replay(self, request: VerdictRequested) -> Verdict:
+        """Return a rehearsal's verdict on a request. Raises BookError if the book is unknown."""
         replay = self._replays.get(request.book)
         if replay is None:
             raise BookError(
@@ -200,33 +222,37 @@ class KafkaGateway(WorkerService):
     def _publish(self, events: Sequence[Event]) -> None:
         self._publisher.publish(events)
 
-    def _finish(self, request: str) -> None:
+    def _finish(self, request_id: str) -> None:
         """Mark every copy of a request as finished."""
-        for place in self._offsets_by_request.pop(request, ()):
-            self._offset_tracker.done(*place, request)
+        for position in self._records_by_request.pop(request_id, ()):
+            self._offset_tracker.done(*position, request_id)
 
     def _why_not_ready(self) -> str:
-        opening = self._calls.opening
+        opening = self._call_logs.opening
         return f"still reading what the models of partitions {opening} have spent" if opening else ""
 
     # Consumer group
 
     def _commit(self) -> None:
         """Commit finished offsets. A failed commit only means that some questions are asked twice after a crash."""
-        self._next_commit = time.monotonic() + COMMIT_EVERY_S
+        self._next_commit_s = time.monotonic() + COMMIT_EVERY_S
         positions = self._offset_tracker.positions()
-        moved = {partition: at for partition, at in positions.items() if self._committed.get(partition) != at}
-        if moved:
+        new_offsets = {
+            partition: offset
+            for partition, offset in positions.items()
+            if self._committed_offsets.get(partition) != offset
+        }
+        if new_offsets:
             topic = self._kafka.name(REQUESTS)
             self._reader.client.commit(
-                offsets=[TopicPartition(topic, partition, at) for partition, at in moved.items()]
+                offsets=[TopicPartition(topic, partition, offset) for partition, offset in new_offsets.items()]
             )
-            self._committed |= moved
+            self._committed_offsets |= new_offsets
 
     def _on_assign(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:
-        assigned = [each.partition for each in partitions]
-        self._assigned.update(assigned)
-        self._calls.open(assigned)
+        assigned = [topic_partition.partition for topic_partition in partitions]
+        self._assigned_partitions.update(assigned)
+        self._call_logs.open(assigned)
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         self._commit()
@@ -234,21 +260,26 @@ class KafkaGateway(WorkerService):
 
     def _on_lost(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:
         """Forget partitions. Calls under way still publish their answers; the new owner asks those questions again."""
-        lost = {each.partition for each in partitions}
-        self._calls.close(lost)
-        for partition in lost:
-            self._assigned.discard(partition)
+        lost_partitions = {topic_partition.partition for topic_partition in partitions}
+        self._call_logs.close(lost_partitions)
+        for partition in lost_partitions:
+            self._assigned_partitions.discard(partition)
             self._offset_tracker.drop(partition)
-            self._committed.pop(partition, None)
-        for request, places in list(self._offsets_by_request.items()):
-            self._offsets_by_request[request] = [place for place in places if place[0] not in lost]
-        dropped = {request for request, places in self._offsets_by_request.items() if not places}
-        for request in dropped:
-            del self._offsets_by_request[request]
-        self._answering.drop(dropped)
+            self._committed_offsets.pop(partition, None)
+
+        # A request is abandoned unless a copy of it lies in a partition that this gateway keeps.
+        for request_id, positions in list(self._records_by_request.items()):
+            self._records_by_request[request_id] = [
+                position for position in positions if position.partition not in lost_partitions
+            ]
+        dropped_ids = {request_id for request_id, positions in self._records_by_request.items() if not positions}
+        for request_id in dropped_ids:
+            del self._records_by_request[request_id]
+        self._answering.drop(dropped_ids)
 
 
-def _asked(record: RawRecord) -> QuestionAsked | PassagesRequested:
+def _decode_request(record: RawRecord) -> QuestionAsked | PassagesRequested:
+    """Return the question or the search request in a record. Raises RefusedError for anything else."""
     if record.value is None:
         raise RefusedError("record", "", "is empty")
     event = decode(record.value)

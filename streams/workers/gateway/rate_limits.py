@@ -24,7 +24,7 @@ OPEN_NS = 30 * NS_PER_S
 """How long an open circuit blocks every call before it allows a trial call."""
 UNUSABLE_IN_A_ROW = 20
 UNUSABLE_OPEN_NS = 60 * NS_PER_MIN
-"""Number of consecutive refusals and invalid answers that pause one model, and for how long: each was paid for."""
+"""Number of consecutive refusals and invalid answers that pause one model, and for how long: circuit was paid for."""
 
 
 class CallRate:
@@ -33,15 +33,20 @@ class CallRate:
     def __init__(self, calls_per_min: int) -> None:
         """Start with no calls made."""
         self.calls_per_min = calls_per_min
-        self._calls: deque[int] = deque(maxlen=calls_per_min)
+        self._call_times: deque[int] = deque(maxlen=calls_per_min)
 
     def record_call(self, at: int) -> None:
         """Record a call."""
-        self._calls.append(at)
+        self._call_times.append(at)
 
     def free_at(self) -> int:
         """Return the earliest time for the next call; 0 if there is no wait."""
-        return self._calls[0] + NS_PER_MIN if len(self._calls) == self.calls_per_min else 0
+        return self._call_times[0] + NS_PER_MIN if len(self._call_times) == self.calls_per_min else 0
+
+
+class _CallResult(NamedTuple):
+    at: int
+    worked: bool
 
 
 class Circuit:
@@ -59,12 +64,12 @@ class Circuit:
         self.reason = ""
         """Why the circuit is open; empty while it is closed."""
         self.last_failure = ""
-        self._results: deque[tuple[int, bool]] = deque()
+        self._recent_results: deque[_CallResult] = deque()
         self._consecutive_failures = 0
         self._opened_at = 0
         self.closed_at = 0
         """When a trial call last closed it, in ns."""
-        self._trial_call = ""
+        self._trial_request_id = ""
 
     def state(self, now: int) -> State:
         """Return the state at `now`."""
@@ -75,37 +80,47 @@ class Circuit:
     def admits(self, now: int) -> bool:
         """Return whether a call may be made."""
         state = self.state(now)
-        return state == "closed" or (state == "half_open" and not self._trial_call)
+        return state == "closed" or (state == "half_open" and not self._trial_request_id)
 
-    def began(self, request: str, now: int) -> None:
+    def record_start(self, request_id: str, now: int) -> None:
         """Record the start of an admitted call. In a half-open circuit, it is the trial call."""
         if self.state(now) == "half_open":
-            self._trial_call = request
+            self._trial_request_id = request_id
 
-    def ended(self, request: str, worked: bool | None, now: int, why: str = "") -> None:  # noqa: FBT001 - three-valued
-        """Record a call's result; None if it says nothing about the provider, for example if a cap blocked the call."""
+    def record_result(self, request_id: str, worked: bool | None, now: int, why: str = "") -> None:  # noqa: FBT001
+        """Record whether a call worked, which may open or close the circuit.
+
+        `worked` is None if the call says nothing about the provider, for example because a cap blocked it.
+        """
         if worked is False:
             self.last_failure = why
-        if self._opened_at:
-            if request == self._trial_call:
-                self._trial_call = ""
-                if worked is True:
-                    self._close(now)
-                elif worked is False:
-                    self._open(now, "the call that tried it again failed")
-        elif worked is not None:
-            self._count(now, worked)
 
-    def _count(self, now: int, worked: bool) -> None:  # noqa: FBT001
-        self._results.append((now, worked))
-        while self._results[0][0] <= now - WINDOW_NS:
-            self._results.popleft()
+        if self.state(now) == "closed":
+            if worked is not None:
+                self._count_result(now, worked)
+            return
+
+        # Only the trial call counts now. Other calls were under way before the circuit opened.
+        if request_id == self._trial_request_id:
+            self._trial_request_id = ""
+            if worked is True:
+                self._close(now)
+            elif worked is False:
+                self._open(now, "the call that tried it again failed")
+
+    def _count_result(self, now: int, worked: bool) -> None:  # noqa: FBT001
+        """Count a call's result, and open the circuit after too many failures, in a row or within the window."""
+        self._recent_results.append(_CallResult(now, worked))
+        while self._recent_results[0].at <= now - WINDOW_NS:
+            self._recent_results.popleft()
         self._consecutive_failures = 0 if worked else self._consecutive_failures + 1
-        failed = sum(not good for _, good in self._results)
+
+        call_count = len(self._recent_results)
+        failure_count = sum(not result.worked for result in self._recent_results)
         if self._consecutive_failures >= FAILURES_IN_A_ROW:
             self._open(now, f"{self._consecutive_failures} calls in a row failed")
-        elif len(self._results) >= MIN_CALLS and failed >= FAILED_SHARE * len(self._results):
-            self._open(now, f"{failed} of {len(self._results)} calls in {WINDOW_NS // NS_PER_S} s failed")
+        elif call_count >= MIN_CALLS and failure_count >= FAILED_SHARE * call_count:
+            self._open(now, f"{failure_count} of {call_count} calls in {WINDOW_NS // NS_PER_S} s failed")
 
     def _open(self, now: int, reason: str) -> None:
         self._opened_at = now
@@ -116,15 +131,15 @@ class Circuit:
         self._opened_at = 0
         self.reason = ""
         self._consecutive_failures = 0
-        self._results.clear()
+        self._recent_results.clear()
 
 
 class AnswerCircuit(Circuit):
-    """A circuit breaker that pauses a model which keeps refusing or giving invalid answers, as each costs money."""
+    """A circuit breaker that pauses a model which keeps refusing or giving invalid answers, as circuit costs money."""
 
     open_ns = UNUSABLE_OPEN_NS
 
-    def _count(self, now: int, worked: bool) -> None:  # noqa: FBT001
+    def _count_result(self, now: int, worked: bool) -> None:  # noqa: FBT001
         self._consecutive_failures = 0 if worked else self._consecutive_failures + 1
         if self._consecutive_failures >= UNUSABLE_IN_A_ROW:
             self._open(now, f"{self._consecutive_failures} answers in a row were refusals or invalid")
@@ -136,39 +151,45 @@ class ModelLimits(NamedTuple):
     max_concurrent: int = CONCURRENT_CALLS
     rate: CallRate | None = None
     circuit: Circuit | None = None
-    answers: AnswerCircuit | None = None
+    answer_circuit: AnswerCircuit | None = None
 
     @property
     def circuits(self) -> list[Circuit]:
         """The circuits that must all admit a call."""
-        return [each for each in (self.circuit, self.answers) if each is not None]
+        return [circuit for circuit in (self.circuit, self.answer_circuit) if circuit is not None]
 
     def may_call(self, now: int) -> bool:
         """Return whether the rate allows a call, and no circuit awaits the result of its trial call."""
-        return all(each.admits(now) for each in self.circuits) and (self.rate is None or self.rate.free_at() <= now)
+        return all(circuit.admits(now) for circuit in self.circuits) and (
+            self.rate is None or self.rate.free_at() <= now
+        )
 
 
 def endpoint_of(model: ModelSettings) -> str:
     """Return the provider, endpoint and id of a model. Only host and port of its address are included."""
     if model.file is not None:
         return f"{model.kind}/{model.file}"
-    host = urlsplit(model.endpoint).netloc.rpartition("@")[2] or model.region
-    return "/".join(filter(None, (model.kind, host, quote(model.model_id, safe="/:@"))))
+
+    # A user name and password before the `@` are left out, because this text goes into alerts and metrics.
+    location = urlsplit(model.endpoint).netloc.rpartition("@")[2] or model.region
+    return "/".join(filter(None, (model.kind, location, quote(model.model_id, safe="/:@"))))
 
 
-def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], ModelLimits]:
-    """Return the concurrency limit, rate limit and circuit breakers of each outside model, by (book, model name).
+def model_limits_of(books: Sequence[Book]) -> dict[tuple[str, str], ModelLimits]:
+    """Return the concurrency limit, rate limit and circuit breakers of circuit outside model, by (book, model name).
 
     Models with the same endpoint and id share a circuit breaker.
     """
-    outside = {(book.name, name): model for book in books for name, model in book.models.items() if model.is_outside}
-    circuits = {endpoint: Circuit(endpoint) for endpoint in map(endpoint_of, outside.values())}
+    outside_models = {
+        (book.name, name): model for book in books for name, model in book.models.items() if model.is_outside
+    }
+    circuits = {endpoint: Circuit(endpoint) for endpoint in map(endpoint_of, outside_models.values())}
     return {
-        name: ModelLimits(
-            model.concurrent_calls,
-            None if model.max_calls_per_min is None else CallRate(model.max_calls_per_min),
-            circuits[endpoint_of(model)],
-            AnswerCircuit("/".join(name)) if model.costs_money else None,
+        book_and_model: ModelLimits(
+            max_concurrent=model.concurrent_calls,
+            rate=None if model.max_calls_per_min is None else CallRate(model.max_calls_per_min),
+            circuit=circuits[endpoint_of(model)],
+            answer_circuit=AnswerCircuit("/".join(book_and_model)) if model.costs_money else None,
         )
-        for name, model in outside.items()
+        for book_and_model, model in outside_models.items()
     }

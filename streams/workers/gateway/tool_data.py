@@ -16,30 +16,41 @@ from quorum.streams.workers.gateway.budgets import ModelClients
 def live_clients(event_log: EventLog) -> ModelClients:
     """Return a function that builds a book's model clients, with tools that read their data from this log."""
     return lambda book, budget, emit, clock: model_clients(
-        book, budget, emit, clock, lookup=_Reader(event_log, book, clock()).known.lookup if book.has_tools else None
+        book,
+        budget,
+        emit,
+        clock,
+        lookup=_ToolDataReader(event_log, book, clock()).history.lookup if book.has_tools else None,
     )
 
 
-class _Reader:
-    def __init__(self, event_log: EventLog, book: Book, now: int) -> None:
-        self.known = Known(book, self._update)
-        since = max(0, now - self.known.reach_ns)
-        self._journal = event_log.tail(JOURNAL, book.name, since)
-        self._signals = event_log.tail(TOPIC_OF[NewsVetted], book.name, since)
-        self._decisions: list[Event] = []
-        self._read_for = -1
+class _ToolDataReader:
+    """Keeps the history that a book's tools look into up to date from the event log."""
 
-    def _update(self, known: Known, request: VerdictRequested) -> None:
-        """Read on, once for all questions of one journal record. Decisions come first, so none lacks its text."""
-        if request.seq <= self._read_for:
+    def __init__(self, event_log: EventLog, book: Book, now: int) -> None:
+        self.history = Known(book, self._catch_up)
+        since = max(0, now - self.history.reach_ns)
+        self._journal = event_log.tail(JOURNAL, book.name, since)
+        self._news_decisions = event_log.tail(TOPIC_OF[NewsVetted], book.name, since)
+        self._unapplied_decisions: list[Event] = []
+        self._read_for_seq = -1
+
+    def _catch_up(self, history: Known, request: VerdictRequested) -> None:
+        """Read the new records of the log into `history`, once for all questions that one journal record causes."""
+        if request.seq <= self._read_for_seq:
             return
-        with closing(self._signals), closing(self._journal):
-            for events in self._signals.catch_up():
-                self._decisions += (each for each in events if type(each) in (NewsVetted, NewsDiscarded, NewsFlagged))
-            for entries in self._journal.catch_up():
-                known.read(entries)
-        for decision in self._decisions:
-            known.derived(decision)
-        known.forget(request.observed_at - known.reach_ns - NS_PER_DAY)  # earlier questions may still be open
-        self._decisions = []
-        self._read_for = request.seq
+
+        # Decisions on texts are read before the journal and applied after it, so that none lacks its text.
+        with closing(self._news_decisions), closing(self._journal):
+            for events in self._news_decisions.catch_up():
+                self._unapplied_decisions += (
+                    event for event in events if type(event) in (NewsVetted, NewsDiscarded, NewsFlagged)
+                )
+            for records in self._journal.catch_up():
+                history.read(records)
+        for decision in self._unapplied_decisions:
+            history.derived(decision)
+
+        history.forget(request.observed_at - history.reach_ns - NS_PER_DAY)  # earlier questions may still be open
+        self._unapplied_decisions = []
+        self._read_for_seq = request.seq

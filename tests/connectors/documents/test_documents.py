@@ -139,7 +139,7 @@ def test_live_on_the_embedded_log(tmp_path: Path, *, is_lost: bool) -> None:
         gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
             gateway.answer(answering, rig.events(PassagesRequested))
-            while answering.searching.open:
+            while answering.searching.pending:
                 answering.step()
         rig.settle()
         user = render(rig.events(QuestionAsked)[-1]).user

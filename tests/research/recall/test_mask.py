@@ -25,7 +25,7 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.streams.workers.gateway.answer_cache import Recall
+from quorum.streams.workers.gateway.answer_cache import AnswerCache
 from tests.support.cli.commands import quorum
 from tests.support.connectors.models.own import PATIENCE_S, book_with
 from tests.support.connectors.models.stubmodel import stub_model
@@ -84,7 +84,7 @@ def test_questions_that_differ_in_name_and_level_read_the_same_but_share_no_live
     one = question()
     other = question("Ether is up", 512.5, "ETH/EUR@kraken")
     assert render(one) == render(other)
-    cache = Recall([book(None)])
+    cache = AnswerCache([book(None)])
     assert cache.key(one) == cache.key(question()) != cache.key(other)
 
 

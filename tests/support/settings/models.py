@@ -18,7 +18,7 @@ from quorum.reports.measures.caveats.voters import of_cutoffs
 from quorum.runtime.allowance import COMMAND
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.events.verdicts import ModelCallStarted
-from quorum.streams.workers.gateway.rate_limits import terms_of
+from quorum.streams.workers.gateway.rate_limits import model_limits_of
 from tests.support.connectors.bound import bind
 from tests.support.connectors.models.asking import AT, MODEL_IDS, question
 from tests.support.connectors.models.servers import made, serving
@@ -73,7 +73,7 @@ def sent(book):
 
 def admitted(book):
     """Return the limits by which a live gateway admits the voter's calls."""
-    limits = terms_of([book])[book.name, "m"]
+    limits = model_limits_of([book])[book.name, "m"]
     return limits.max_concurrent, limits.rate is None
 
 

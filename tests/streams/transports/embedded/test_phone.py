@@ -247,7 +247,7 @@ def test_a_refusal_is_passed_on(api: BotApi, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_the_reply_warns_if_a_vote_may_reopen_the_position() -> None:
-    assert "next vote may open it again" in chat_commands._reentry(load_book(EXAMPLES / "live.yaml"))
+    assert "next vote may open it again" in chat_commands._reentry_warning(load_book(EXAMPLES / "live.yaml"))
 
 
 # Telegram's failures

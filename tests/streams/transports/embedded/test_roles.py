@@ -79,7 +79,7 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
         gateway = EmbeddedGateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
             gateway.answer(answering, rig.events(QuestionAsked))
-            while answering._unfinished:
+            while answering._unfinished_ids:
                 answering.step()
 
     with running(book) as rig:

@@ -13,7 +13,7 @@ from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.workers.gateway.answer_cache import Recall, repeated
+from quorum.streams.workers.gateway.answer_cache import AnswerCache, reused_verdict
 from quorum.streams.workers.gateway.budgets import BudgetAccount
 from tests.support.integration.model_clients import COST, WORST, paid_book
 from tests.support.replay.gateway import request, verdict
@@ -127,20 +127,20 @@ def outside() -> Book:
 
 def test_the_recall_key_covers_prompt_model_and_parameters() -> None:
     book = outside()
-    recall = Recall([book])
+    recall = AnswerCache([book])
     question = request(0, "a")
     later = request(0, "a", id="later", observed_at=question.observed_at + 5)
     assert recall.key(question) == recall.key(later)
     keys = {recall.key(question), recall.key(request(1, "a")), recall.key(request(0, "c"))}
     warmer = msgspec.structs.replace(book.models["a"], temperature=1.0)
     other = msgspec.structs.replace(book, models={**book.models, "a": warmer})
-    keys.add(Recall([other]).key(question))
+    keys.add(AnswerCache([other]).key(question))
     assert len(keys) == 4
     assert recall.key(request(0, "a", prompt=())) is None
 
 
 def test_evicts_the_least_recently_used_answer() -> None:
-    recall = Recall([outside()], max_answers=2)
+    recall = AnswerCache([outside()], max_answers=2)
     questions = [request(number, "a") for number in range(3)]
     keys = [recall.key(question) for question in questions]
     for question, key in zip(questions[:2], keys[:2], strict=True):
@@ -157,11 +157,11 @@ def test_a_repeated_answer_is_free_and_names_its_source() -> None:
     first = request(0, "a")
     second = request(0, "a", id="second", question="another")
     recorded = msgspec.structs.replace(verdict(first), cost_usd=COST, prompt_tokens=9, model_version="v7")
-    answer = repeated(recorded, second, 3)
+    answer = reused_verdict(recorded, second, 3)
     assert isinstance(answer, VerdictGiven)
     assert (answer.repeats, answer.cause, answer.question, answer.latency_ms) == (recorded.id, "second", "another", 3)
     assert (answer.cost_usd, answer.prompt_tokens, answer.model_version) == (Decimal(0), 0, "v7")
-    recall = Recall([outside()])
+    recall = AnswerCache([outside()])
     key = recall.key(second)
     assert key is not None
     recall.add(key, answer)

@@ -25,7 +25,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.streams.workers.gateway import concurrent_calls, rate_limits
 from quorum.streams.workers.gateway.answering import Answering
-from quorum.streams.workers.gateway.concurrent_calls import Asking
+from quorum.streams.workers.gateway.concurrent_calls import ConcurrentCalls
 from quorum.streams.workers.gateway.gateway import OffsetTracker
 from quorum.streams.workers.gateway.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, CallRate, Circuit, ModelLimits
 from tests.support.patience import PATIENCE_S
@@ -53,7 +53,7 @@ class Scene:
     def __init__(self, words: Voter, chart: Voter | None = None, **terms: Any) -> None:
         self.now = request().observed_at + 40 * NS_PER_MS
         voters = {("b", "words"): words, ("b", "chart"): chart or Fake(lambda _: HOLD)}
-        self.asking = Asking(voters, lambda: self.now, {("b", "words"): ModelLimits(**terms)})
+        self.asking = ConcurrentCalls(voters, lambda: self.now, {("b", "words"): ModelLimits(**terms)})
 
     def answers(self, count: int) -> list[Verdict]:
         """Wait for exactly this number of answers."""
@@ -293,7 +293,7 @@ def test_a_model_whose_answers_are_no_votes_is_paused_for_long() -> None:
         def answer(self, question: VerdictRequested, within_s: float) -> Answer:
             return Answer(said=Failure(reason="unparsable"))
 
-    scene = Scene(Rambling(), circuit=Circuit("openai"), answers=rate_limits.AnswerCircuit("b/words"))
+    scene = Scene(Rambling(), circuit=Circuit("openai"), answer_circuit=rate_limits.AnswerCircuit("b/words"))
 
     def reason(number: int) -> str:
         scene.asking.ask(request(0, id=f"r{number}", deadline_at=scene.now + NS_PER_S))
@@ -414,7 +414,7 @@ def test_calls_that_a_trial_has_left_too_little_time_do_not_reopen_the_circuit()
     free = threading.Event()
     scene = Scene(Fake(slow), circuit=circuit)
     for _ in range(FAILURES_IN_A_ROW):
-        circuit.ended("", worked=False, now=scene.now - OPEN_NS)
+        circuit.record_result("", worked=False, now=scene.now - OPEN_NS)
     for number in range(1 + FAILURES_IN_A_ROW):
         scene.asking.ask(request(id=f"r{number}", deadline_at=scene.now + 10 * NS_PER_S))
     for count in (1, FAILURES_IN_A_ROW):
@@ -456,7 +456,7 @@ def test_a_new_model_behind_one_name_raises_one_alert() -> None:
     )
     gateway.remember([], [earlier])
     for verdict in later:
-        gateway.give(verdict)
+        gateway.add_verdict(verdict)
     gateway.step()
     gateway.close()
     alerts = [each.text for each in events if isinstance(each, AlertRaised)]

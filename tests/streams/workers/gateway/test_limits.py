@@ -14,7 +14,7 @@ from quorum.streams.workers.gateway.rate_limits import (
     CallRate,
     Circuit,
     endpoint_of,
-    terms_of,
+    model_limits_of,
 )
 
 T0 = 1_700_000_000 * NS_PER_S
@@ -40,7 +40,7 @@ def test_never_exceeds_the_rate_in_any_minute(calls_per_min: int, pauses_s: list
 def opened(at: int = T0) -> Circuit:
     circuit = Circuit("openai")
     for number in range(FAILURES_IN_A_ROW):
-        circuit.ended(f"r{number}", False, at)
+        circuit.record_result(f"r{number}", False, at)
     return circuit
 
 
@@ -48,7 +48,7 @@ def test_consecutive_failures_open_the_circuit_unless_one_call_succeeds() -> Non
     circuit = Circuit("openai")
     for number in range(3 * FAILURES_IN_A_ROW):
         worked = number % FAILURES_IN_A_ROW == FAILURES_IN_A_ROW - 1
-        circuit.ended(f"r{number}", worked, T0 + number * WINDOW_NS)  # each window contains only one call
+        circuit.record_result(f"r{number}", worked, T0 + number * WINDOW_NS)  # each window contains only one call
         assert circuit.state(T0 + number * WINDOW_NS) == "closed"
     assert opened().state(T0) == "open"
     assert opened().reason == f"{FAILURES_IN_A_ROW} calls in a row failed"
@@ -57,9 +57,9 @@ def test_consecutive_failures_open_the_circuit_unless_one_call_succeeds() -> Non
 def test_a_high_failure_rate_opens_the_circuit_after_enough_calls() -> None:
     circuit = Circuit("openai")
     for number in range(MIN_CALLS - 1):
-        circuit.ended(f"r{number}", number % 2 == 0, T0)
+        circuit.record_result(f"r{number}", number % 2 == 0, T0)
     assert circuit.admits(T0)
-    circuit.ended("last", False, T0)
+    circuit.record_result("last", False, T0)
     assert not circuit.admits(T0)
     assert circuit.reason == f"{MIN_CALLS // 2} of {MIN_CALLS} calls in 60 s failed"
 
@@ -67,7 +67,7 @@ def test_a_high_failure_rate_opens_the_circuit_after_enough_calls() -> None:
 def test_old_failures_do_not_count() -> None:
     circuit = Circuit("openai")
     for number in range(4 * MIN_CALLS):
-        circuit.ended(f"r{number}", number % 3 != 0, T0 + number * WINDOW_NS // 10)
+        circuit.record_result(f"r{number}", number % 3 != 0, T0 + number * WINDOW_NS // 10)
         assert circuit.admits(T0 + number * WINDOW_NS // 10)
 
 
@@ -76,24 +76,24 @@ def test_one_successful_trial_closes_a_half_open_circuit() -> None:
     assert not circuit.admits(T0 + OPEN_NS - 1)
     now = T0 + OPEN_NS
     assert (circuit.state(now), circuit.admits(now)) == ("half_open", True)
-    circuit.began("try", now)
+    circuit.record_start("try", now)
     assert not circuit.admits(now)
-    circuit.ended("late", True, now)  # started before the circuit opened
+    circuit.record_result("late", True, now)  # started before the circuit opened
     assert circuit.state(now) == "half_open"
-    circuit.ended("try", True, now)
+    circuit.record_result("try", True, now)
     assert (circuit.state(now), circuit.reason) == ("closed", "")
-    circuit.ended("next", False, now)
+    circuit.record_result("next", False, now)
     assert circuit.admits(now), "the circuit starts over"
 
 
 def test_a_failed_trial_reopens_the_circuit_and_an_unmade_one_does_not() -> None:
     circuit = opened()
     now = T0 + OPEN_NS
-    circuit.began("unpaid", now)
-    circuit.ended("unpaid", None, now)
+    circuit.record_start("unpaid", now)
+    circuit.record_result("unpaid", None, now)
     assert circuit.admits(now)
-    circuit.began("try", now)
-    circuit.ended("try", False, now)
+    circuit.record_start("try", now)
+    circuit.record_result("try", False, now)
     assert (circuit.state(now), circuit.state(now + OPEN_NS)) == ("open", "half_open")
     assert circuit.admits(now + OPEN_NS)
 
@@ -117,7 +117,7 @@ def test_only_voters_with_one_model_id_share_a_circuit() -> None:
         "c": ModelSettings(kind="anthropic", model_id="mistyped"),
         "words": ModelSettings(kind="vader"),
     }
-    terms = terms_of([Book(name="x", instruments=(Instrument(id="A@x"),), models=models)])
+    terms = model_limits_of([Book(name="x", instruments=(Instrument(id="A@x"),), models=models)])
     assert set(terms) == {("x", "a"), ("x", "b"), ("x", "c")}
     a, b, c = (terms["x", name] for name in "abc")
     assert a.circuit is b.circuit is not c.circuit

@@ -5,6 +5,7 @@ others on the same cluster, so they are only reported.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from itertools import groupby
 from shlex import join
 from typing import Any, cast
@@ -40,7 +41,7 @@ from quorum.streams.transports.kafka.topic_rules import CLUSTER_HINT
 
 EVERYONE = "User:*"
 OPEN_BY_DEFAULT = "allow.everyone.if.no.acl.found"
-_HARMLESS = {AclOperation.DESCRIBE, AclOperation.DESCRIBE_CONFIGS, AclOperation.IDEMPOTENT_WRITE}
+_HARMLESS_OPERATIONS = {AclOperation.DESCRIBE, AclOperation.DESCRIBE_CONFIGS, AclOperation.IDEMPOTENT_WRITE}
 """Operations on the cluster itself that give a user no other right."""
 _ANY: Any = None  # the client accepts None, although its types do not
 _ALL_RULES = AclBindingFilter(
@@ -62,10 +63,12 @@ class Differences(msgspec.Struct, frozen=True):
 
 
 def rules(kafka: Kafka, users: Users) -> list[AclBinding]:
-    """Return the Kafka ACLs that give each user the permissions that its roles need."""
-    return sorted(
-        {rule_of(kafka, right, user) for role, names in users.items() for user in names for right in rights_of(role)}
-    )
+    """Return the Kafka ACLs that give each user the permissions that its roles need, sorted and without repeats."""
+    required: set[AclBinding] = set()
+    for role, user_names in users.items():
+        for user in user_names:
+            required.update(rule_of(kafka, right, user) for right in rights_of(role))
+    return sorted(required)
 
 
 def rule_of(kafka: Kafka, right: Right, user: str) -> AclBinding:
@@ -80,34 +83,51 @@ def compare(kafka: Kafka, users: Users) -> Differences:
     """Compare the cluster's ACLs with those that `users` need. Raises KafkaError if they cannot be read."""
     current = _current_rules(kafka)
     required = rules(kafka, users)
-    namespace = _Namespace(kafka)
-    principals = {EVERYONE, *(rule.principal for rule in required)}
-    # Administrators, and brokers that need rules to replicate from each other. They could grant themselves any right.
-    admins = {rule.principal for rule in current if _grants_admin(rule)} - principals
+    missing = [rule for rule in required if rule not in current]
+
+    # The rules of administrators and brokers are left alone: they could grant themselves any right, and brokers need
+    # rules to replicate from each other. No user of a role counts as an administrator.
+    role_principals = {EVERYONE, *(rule.principal for rule in required)}
+    admins = {rule.principal for rule in current if _grants_admin(rule)} - role_principals
     unwanted = [rule for rule in current if rule not in required and rule.principal not in admins]
+
+    # A rule that reaches beyond this namespace may serve others on the cluster, so it is reported and not deleted.
+    namespace = _Namespace(kafka)
     extra = [rule for rule in unwanted if namespace.contains(rule)]
     wide = [rule for rule in unwanted if rule not in extra and (namespace.overlaps(rule) or _grants_admin(rule))]
-    default = _settings(kafka).get(OPEN_BY_DEFAULT)  # brokers may hide the value
-    is_open = default is not None and default.value != "false" and not admins
-    return Differences([rule for rule in required if rule not in current], extra, wide, is_open)
+
+    # With this setting, anybody can change the ACLs unless one protects the cluster. Brokers may hide its value.
+    open_by_default = _settings(kafka).get(OPEN_BY_DEFAULT)
+    is_open = open_by_default is not None and open_by_default.value != "false" and not admins
+    return Differences(missing, extra, wide, is_open)
 
 
 def change(kafka: Kafka, differences: Differences) -> None:
-    """Create missing rules, delete extra ones, and wait until the brokers apply the changes. Raises KafkaError."""
+    """Create missing ACLs, delete extra ones, and wait until the brokers apply the changes. Raises KafkaError."""
     cluster = Cluster(kafka)
     missing = differences.missing
     extra = differences.extra
-    # Create first, so that no role temporarily loses a right that it keeps.
-    steps: Any = (cluster.admin.create_acls, missing), (cluster.admin.delete_acls, [*map(_filter_for, extra)])
-    for request, bindings in steps:
-        for answer in request(bindings).values() if bindings else ():
+
+    def confirm_all(answers: Iterable[Future[Any]]) -> None:
+        for answer in answers:
             cluster.confirm("change an access rule", answer, CLUSTER_AUTHORIZATION_FAILED=_not_administrator(kafka))
-    cluster.await_change("access rules", lambda: set(_current_rules(kafka)) & {*missing, *extra} == set(missing))
+
+    def is_applied() -> bool:
+        current = set(_current_rules(kafka))
+        return current.issuperset(missing) and current.isdisjoint(extra)
+
+    # Create first, so that no role temporarily loses a right that it keeps.
+    if missing:
+        confirm_all(cluster.admin.create_acls(missing).values())
+    if extra:
+        confirm_all(cluster.admin.delete_acls([*map(_filter_for, extra)]).values())
+    cluster.await_change("access rules", is_applied)
 
 
 def describe_rule(rule: AclBinding) -> str:
     """Return a rule as one line, as in `User:desk: Write on topic orders`."""
-    name = "*" if rule.name == "*" else rule.name + "*" * (rule.resource_pattern_type == ResourcePatternType.PREFIXED)
+    is_prefix = rule.resource_pattern_type == ResourcePatternType.PREFIXED
+    name = f"{rule.name}*" if is_prefix and rule.name != "*" else rule.name
     denies = "denied " if rule.permission_type == AclPermissionType.DENY else ""
     host = "" if rule.host == "*" else f" from {rule.host}"
     right = right_of(rule)
@@ -124,34 +144,41 @@ class _Namespace:
 
     def __init__(self, kafka: Kafka) -> None:
         rights = {right for role in ROLES for right in rights_of(role)}
-        self._names = {(right.kind, kafka.name(right.name), right.is_prefix) for right in rights}
-        self._kinds = {kind for kind, _, _ in self._names}
+        self._resources = {(right.kind, kafka.name(right.name), right.is_prefix) for right in rights}
+        self._kinds = {kind for kind, _, _ in self._resources}
         self._prefix = kafka.namespace
 
     def contains(self, rule: AclBinding) -> bool:
-        """Return whether a rule covers only names of this namespace."""
+        """Return whether an ACL covers only topics, groups or transactional ids of this namespace."""
         if self._prefix:
             return rule.restype in self._kinds and rule.name.startswith(self._prefix)
-        is_prefix = rule.resource_pattern_type == ResourcePatternType.PREFIXED
-        return any(
-            kind == rule.restype
-            and (rule.name.startswith(name) if is_name_prefix else rule.name == name and not is_prefix)
-            for kind, name, is_name_prefix in self._names
-        )
+
+        # The live namespace has no prefix, so the rule must stay within one of the resources that the roles use.
+        is_prefix_rule = rule.resource_pattern_type == ResourcePatternType.PREFIXED
+        for kind, name, is_prefix_resource in self._resources:
+            if kind != rule.restype:
+                continue
+            if is_prefix_resource and rule.name.startswith(name):
+                return True
+            if rule.name == name and not is_prefix_rule:
+                return True
+        return False
 
     def overlaps(self, rule: AclBinding) -> bool:
-        """Return whether a rule covers any name of this namespace."""
-        is_prefix = rule.resource_pattern_type == ResourcePatternType.PREFIXED
-        return self.contains(rule) or any(
-            kind == rule.restype and (rule.name == "*" or (is_prefix and name.startswith(rule.name)))
-            for kind, name, _ in self._names
-        )
+        """Return whether an ACL covers any topic, group or transactional id of this namespace, and perhaps others."""
+        if self.contains(rule):
+            return True
+        names = [name for kind, name, _ in self._resources if kind == rule.restype]
+        if rule.name == "*":
+            return bool(names)
+        is_prefix_rule = rule.resource_pattern_type == ResourcePatternType.PREFIXED
+        return is_prefix_rule and any(name.startswith(rule.name) for name in names)
 
 
 def _grants_admin(rule: AclBinding) -> bool:
     """Return whether a rule lets its user change the cluster itself, and thereby obtain any right."""
     allows = rule.permission_type == AclPermissionType.ALLOW
-    return allows and rule.restype == ResourceType.BROKER and rule.operation not in _HARMLESS
+    return allows and rule.restype == ResourceType.BROKER and rule.operation not in _HARMLESS_OPERATIONS
 
 
 def _current_rules(kafka: Kafka) -> list[AclBinding]:
@@ -198,27 +225,29 @@ def _not_administrator(kafka: Kafka) -> str:
 def users_of(options: Iterable[str]) -> Users:
     """Read `ROLE=USER` options. A role without an option has a user of the same name. Raises QuorumError."""
     users: dict[Role, list[str]] = {}
-    known = {str(role): role for role in ROLES}
+    role_by_name = {str(role): role for role in ROLES}
     for option in options:
         role, equals, user = option.partition("=")
-        if role not in known or not equals:
+        if role not in role_by_name or not equals:
             raise QuorumError(
                 f"{option!r} is not of the form ROLE=USER, as in executor=svc-exec; roles are {', '.join(ROLES)}"
             )
-        users.setdefault(known[role], []).extend([user] if user else [])
+        role_users = users.setdefault(role_by_name[role], [])
+        if user:  # `ROLE=` gives the role no user
+            role_users.append(user)
     return {role: users.get(role, [role]) for role in ROLES}
 
 
-def difference_lines(topics: list[str], found: Differences) -> Iterator[str]:
+def difference_lines(missing_topics: list[str], differences: Differences) -> Iterator[str]:
     """Yield a line for each missing topic and each ACL that differs, and a warning if the cluster may be open."""
-    yield from (f"+ topic {name}" for name in topics)
-    yield from (f"+ {describe_rule(rule)}" for rule in found.missing)
-    yield from (f"- {describe_rule(rule)}" for rule in found.extra)
-    for rule in found.wide:
+    yield from (f"+ topic {name}" for name in missing_topics)
+    yield from (f"+ {describe_rule(rule)}" for rule in differences.missing)
+    yield from (f"- {describe_rule(rule)}" for rule in differences.extra)
+    for rule in differences.wide:
         yield f"surplus, but also covers other resources; delete it yourself: {describe_rule(rule)}"
-    if not (topics or found.missing or found.extra or found.wide):
+    if not (missing_topics or differences.missing or differences.extra or differences.wide):
         yield "each role has exactly the ACLs it needs"
-    if found.is_open:
+    if differences.is_open:
         yield (
             f"warning: no ACL protects the cluster itself; if {OPEN_BY_DEFAULT} is true on the brokers, "
             "anyone can change these ACLs; see docs/security.md, Amazon MSK"
@@ -228,26 +257,23 @@ def difference_lines(topics: list[str], found: Differences) -> Iterator[str]:
 def command_lines(rules: list[AclBinding]) -> Iterator[str]:
     """Yield kafka-acls.sh commands that add these ACLs, one per user, operation and resource type."""
 
-    def group_key(rule: AclBinding) -> tuple[str, ...]:
+    def shared_options(rule: AclBinding) -> tuple[str, ...]:
+        """Return the options that a command has once, and last the one before each resource, such as `--topic`."""
         right = right_of(rule)
-        pattern = ["--resource-pattern-type", "prefixed"]
-        return (
-            "--allow-principal",
-            rule.principal,
-            "--operation",
-            operation_name(right.operation),
-            *(pattern if rule.resource_pattern_type == ResourcePatternType.PREFIXED else []),
-            f"--{kind_name(right.kind).replace(' ', '-')}",
-        )
+        options = ["--allow-principal", rule.principal, "--operation", operation_name(right.operation)]
+        if rule.resource_pattern_type == ResourcePatternType.PREFIXED:
+            options += ["--resource-pattern-type", "prefixed"]
+        return (*options, f"--{kind_name(right.kind).replace(' ', '-')}")
 
     yield CLUSTER_HINT
-    for (*options, kind), group in groupby(sorted(rules, key=group_key), key=group_key):
-        names = [part for rule in group for part in (kind, rule.name)]
-        yield f"kafka-acls.sh $CLUSTER --add {join([*options, *names])}"
+    for (*arguments, resource_option), similar_rules in groupby(sorted(rules, key=shared_options), key=shared_options):
+        for rule in similar_rules:
+            arguments += [resource_option, rule.name]
+        yield f"kafka-acls.sh $CLUSTER --add {join(arguments)}"
 
 
 def table_lines() -> Iterator[str]:
-    """Yield the lines of the Markdown table of roles."""
+    """Yield the lines of a Markdown table with each role's topics, consumer groups and transactional ids."""
 
     def cell(names: Sequence[str]) -> str:
         return "all" if len(names) == len(TOPICS) else ", ".join(f"`{name}`" for name in names)

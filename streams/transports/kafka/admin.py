@@ -38,51 +38,71 @@ def create_topics(kafka: Kafka) -> list[str]:
     assigned to.
     """
     cluster = Cluster(kafka)
-    existing, brokers = cluster.partitions()
-    _check_partitions(kafka, existing)
+    partition_counts, broker_count = cluster.partitions()
+    _require_enough_partitions(kafka, partition_counts)
+
     created: list[str] = []
-    if absent := cluster.missing(existing):
-        replicas = _replicas(kafka, cluster, brokers, kafka.name(absent[0].name))
-        plans = [planned(kafka, topic, replicas) for topic in absent]
-        missing = [NewTopic(each.name, each.partitions, replicas, config=each.config) for each in plans]
-        answers = cluster.admin.create_topics(missing, operation_timeout=CHANGE_TIMEOUT_S)
-        created = [name for name, answer in answers.items() if _confirm(kafka, cluster, "create", name, answer)]
-        cluster.await_change("topics", lambda: all(map(cluster.partitions()[0].get, answers)))
-        existing, _ = cluster.partitions()
-        _check_partitions(kafka, existing)  # another worker may have created some meanwhile
-    _await_leaders(kafka, existing)
+    if missing_topics := cluster.missing(partition_counts):
+        replicas = _choose_replica_count(kafka, cluster, broker_count, kafka.name(missing_topics[0].name))
+        plans = [planned(kafka, topic, replicas) for topic in missing_topics]
+        requests = [NewTopic(plan.name, plan.partitions, replicas, config=plan.config) for plan in plans]
+        answers = cluster.admin.create_topics(requests, operation_timeout=CHANGE_TIMEOUT_S)
+        for name, answer in answers.items():
+            if _confirm_topic_change(kafka, cluster, "create", name, answer):
+                created.append(name)
+        cluster.await_change("topics", lambda: all(map(_partition_counts(cluster).get, answers)))
+
+        # Another worker may have created some of them meanwhile.
+        partition_counts = _partition_counts(cluster)
+        _require_enough_partitions(kafka, partition_counts)
+
+    _await_leaders(kafka, partition_counts)
     return created
 
 
-def _replicas(kafka: Kafka, cluster: Cluster, brokers: int, absent: str) -> int:
-    """Return the number of replicas for new topics. Brokers that are down count, and get their copies later.
+def _partition_counts(cluster: Cluster) -> dict[str, int]:
+    """Return the number of partitions of each existing topic, by its name on the cluster."""
+    partition_counts, _broker_count = cluster.partitions()
+    return partition_counts
 
-    Clients see only the brokers that are up, so a trial with the name of an `absent` topic shows if there are others.
-    """
-    replicas = wanted_replicas(kafka, brokers)
+
+def _choose_replica_count(kafka: Kafka, cluster: Cluster, live_broker_count: int, missing_topic: str) -> int:
+    """Return the number of replicas for new topics. Brokers that are down count, and get their copies later."""
+    replicas = wanted_replicas(kafka, live_broker_count)
     if kafka.replicas or replicas > 1:
         return replicas
-    error = cluster.admin.create_topics([NewTopic(absent, 1, 2)], validate_only=True)[absent].exception()
-    if error is None:
+
+    # Clients see only the brokers that are up. A dry run that asks for two replicas shows whether there are others.
+    dry_run = cluster.admin.create_topics([NewTopic(missing_topic, 1, 2)], validate_only=True)
+    if dry_run[missing_topic].exception() is None:
         return REPLICAS
-    level = INFO if kafka.brokers[0].startswith(("127.", "localhost:")) else WARNING
+
+    is_local = kafka.brokers[0].startswith(("127.", "localhost:"))  # where a single broker is to be expected
+    level = INFO if is_local else WARNING
     log.log(level, "the cluster has a single broker, so new topics get one replica, and are lost with its disk")
     return 1
 
 
-def add_partitions(kafka: Kafka, places: Iterable[PartitionId]) -> None:
+def add_partitions(kafka: Kafka, partition_ids: Iterable[PartitionId]) -> None:
     """Enlarge existing topics until they have these partitions. Raises KafkaError if the brokers refuse."""
     cluster = Cluster(kafka)
-    existing, _ = cluster.partitions()
-    last = {topic: n for topic, n in sorted(places) if n >= existing[kafka.name(topic)]}
-    if not last:
+    current_counts = _partition_counts(cluster)
+    new_counts: dict[str, int] = {}
+    for topic, partition in sorted(partition_ids):
+        if partition >= current_counts[kafka.name(topic)]:
+            new_counts[topic] = partition + 1
+    if not new_counts:
         return
-    counts = {kafka.name(topic): n + 1 for topic, n in last.items()}
-    wanted = [NewPartitions(name, count) for name, count in counts.items()]
-    for name, answer in cluster.admin.create_partitions(wanted, operation_timeout=CHANGE_TIMEOUT_S).items():
-        cluster.confirm(f"raise topic {name} to {counts[name]} partitions", answer)
-    cluster.await_change("topics", lambda: counts.items() <= cluster.partitions()[0].items())
-    bounds_of(kafka, [(topic, n) for topic in last for n in range(last[topic] + 1)], CHANGE_TIMEOUT_S)
+
+    count_by_name = {kafka.name(topic): count for topic, count in new_counts.items()}
+    requests = [NewPartitions(name, count) for name, count in count_by_name.items()]
+    for name, answer in cluster.admin.create_partitions(requests, operation_timeout=CHANGE_TIMEOUT_S).items():
+        cluster.confirm(f"raise topic {name} to {count_by_name[name]} partitions", answer)
+    cluster.await_change("topics", lambda: count_by_name.items() <= _partition_counts(cluster).items())
+
+    # Only a leader answers a request for offsets, so this waits until each partition has one.
+    all_partitions = [(topic, partition) for topic, count in new_counts.items() for partition in range(count)]
+    bounds_of(kafka, all_partitions, CHANGE_TIMEOUT_S)
 
 
 def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[str]:
@@ -93,30 +113,42 @@ def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[s
     if not kafka.namespace:
         raise KafkaError("live topics, which have no namespace, are never deleted; set a namespace")
     cluster = Cluster(kafka)
-    existing, _ = cluster.partitions()
+    existing = _partition_counts(cluster)
     deleted = [name for name in map(kafka.name, topics) if name in existing]
     if deleted:
         for name, answer in cluster.admin.delete_topics(deleted, operation_timeout=CHANGE_TIMEOUT_S).items():
-            _confirm(kafka, cluster, "delete", name, answer)
-        cluster.await_change("topics", lambda: cluster.partitions()[0].keys().isdisjoint(deleted))
+            _confirm_topic_change(kafka, cluster, "delete", name, answer)
+        cluster.await_change("topics", lambda: _partition_counts(cluster).keys().isdisjoint(deleted))
     return deleted
 
 
-def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Future[None]) -> bool:
-    """Return whether this call has changed a topic. Another worker that starts at the same time may have been first."""
-    denial = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
-    meanings = {"TOPIC_AUTHORIZATION_FAILED": denial, "TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
+def _confirm_topic_change(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Future[None]) -> bool:
+    """Wait for the answer to a request to create or delete (`verb`) a topic, and return whether that request did it.
+
+    Another worker that starts at the same time may have been first, which is no error. For any other failure, raise
+    KafkaError with its remedy.
+    """
+    not_permitted = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
+    message_by_error = {
+        "TOPIC_AUTHORIZATION_FAILED": not_permitted,
+        "TOPIC_ALREADY_EXISTS": "",
+        "UNKNOWN_TOPIC_OR_PART": "",
+    }
+
+    # A cluster may limit who creates topics, and with which settings. Each such refusal gets its own advice.
     error = answer.exception() if verb == "create" else None
     if isinstance(error, KafkaException):
-        refused = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
-        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/kafka.md)"
-        limits = f"{refused}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
-        meanings |= {
-            "TOPIC_AUTHORIZATION_FAILED": f"{denial}, {by_hand}",
-            "INVALID_REPLICATION_FACTOR": f"{refused}; start all brokers, or choose fewer in {ENVIRONMENT}REPLICAS",
-            **dict.fromkeys(("POLICY_VIOLATION", "INVALID_CONFIG"), f"{limits}, {by_hand}"),
+        not_created = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
+        manual_remedy = "or have the topics created from `quorum ops acl --print-topics` (docs/kafka.md)"
+        over_limits = (
+            f"{not_created}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
+        )
+        message_by_error |= {
+            "TOPIC_AUTHORIZATION_FAILED": f"{not_permitted}, {manual_remedy}",
+            "INVALID_REPLICATION_FACTOR": f"{not_created}; start all brokers, or choose fewer in {ENVIRONMENT}REPLICAS",
+            **dict.fromkeys(("POLICY_VIOLATION", "INVALID_CONFIG"), f"{over_limits}, {manual_remedy}"),
         }
-    return cluster.confirm(f"{verb} topic {name}", answer, **meanings)
+    return cluster.confirm(f"{verb} topic {name}", answer, **message_by_error)
 
 
 def deployment(kafka: Kafka) -> str:
@@ -138,10 +170,10 @@ def disable_retention(kafka: Kafka, topics: Sequence[str]) -> None:
 
 def trim(kafka: Kafka, topic: str, partition: int, offset: int) -> None:
     """Delete a partition's records before an offset. Raises KafkaError if the brokers refuse."""
-    place = TopicPartition(kafka.name(topic), partition, offset)
+    first_kept = TopicPartition(kafka.name(topic), partition, offset)
     cluster = Cluster(kafka)
-    for answer in cluster.admin.delete_records([place]).values():
-        cluster.confirm(f"trim {place.topic}/{partition}", answer)
+    for answer in cluster.admin.delete_records([first_kept]).values():
+        cluster.confirm(f"trim {first_kept.topic}/{partition}", answer)
 
 
 def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
@@ -154,15 +186,19 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
     bounds_of(kafka, current_partitions(kafka, topics, CHANGE_TIMEOUT_S), CHANGE_TIMEOUT_S)
 
 
-def _check_partitions(kafka: Kafka, existing: Mapping[str, int]) -> None:
-    needed = {kafka.name(topic.name): topic.partitions for topic in TOPICS if not topic.is_spread}
-    few = [
-        f"{name} has {existing[name]} and needs {partitions}"
-        for name, partitions in needed.items()
-        if name in existing and existing[name] < partitions
+def _require_enough_partitions(kafka: Kafka, partition_counts: Mapping[str, int]) -> None:
+    """Raise KafkaError if an existing topic lacks partitions to which books or keys are assigned.
+
+    `partition_counts` has the existing topics by their names on the cluster. A spread topic works with any number.
+    """
+    needed_counts = {kafka.name(topic.name): topic.partitions for topic in TOPICS if not topic.is_spread}
+    shortfalls = [
+        f"{name} has {partition_counts[name]} and needs {needed_count}"
+        for name, needed_count in needed_counts.items()
+        if name in partition_counts and partition_counts[name] < needed_count
     ]
-    if few:
+    if shortfalls:
         raise KafkaError(
-            f"topics have too few partitions ({'; '.join(few)}); add the others with "
+            f"topics have too few partitions ({'; '.join(shortfalls)}); add the others with "
             "`kafka-topics.sh --alter --topic NAME --partitions NUMBER`"
         )

@@ -37,8 +37,8 @@ NO_TOPIC = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, Clien
 HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
 ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
-_WATCHING = WeakValueDictionary[Kafka, AdminClient]()
-_CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
+_SHARED_ADMINS = WeakValueDictionary[Kafka, AdminClient]()
+_LOGIN_ERRORS: tuple[tuple[re.Pattern[str], str], ...] = (
     (
         re.compile("Unsupported SASL mechanism"),
         f"does not support {{mechanism}}; set {ENVIRONMENT}SASL_MECHANISM to one that it supports",
@@ -77,19 +77,20 @@ class Cluster:
     def __init__(self, kafka: Kafka) -> None:
         """Create the client. Raises KafkaError if the settings contradict each other."""
         self._kafka = kafka
-        self._errors: list[str] = []
+        self._client_errors: list[str] = []
         self.admin = self._connect()
 
     def _connect(self) -> AdminClient:
-        settings: dict[str, Any] = {"log_level": 0, "error_cb": partial(_remember, self._errors)}
+        """Return a new admin client that records its connection errors. Raises KafkaError for invalid settings."""
+        settings: dict[str, Any] = {"log_level": 0, "error_cb": partial(_record_client_error, self._client_errors)}
         try:
             return new_client(AdminClient, self._kafka.client() | settings)
         except KafkaException as error:
             raise KafkaError(f"invalid Kafka settings: {error.args[0].str()}") from None
 
     def _reconnect(self, timeout_s: float) -> int:
-        """Replace the client, which clings to its broker and to the leaders that it knows. Count the brokers."""
-        self.admin.poll(0)  # delivers its errors
+        """Replace the admin client, which would keep using its broker and stale leaders. Return the broker count."""
+        self.admin.poll(0)  # delivers the old client's pending errors
         self.admin = self._connect()
         return len(self.admin.list_topics(timeout=timeout_s).brokers)
 
@@ -107,21 +108,22 @@ class Cluster:
         request is repeated for up to `STALE_S`.
         """
         answer = request()
-        until = time.monotonic() + STALE_S
-        while not is_expected(answer) and time.monotonic() < until:
+        give_up_at = time.monotonic() + STALE_S
+        while not is_expected(answer) and time.monotonic() < give_up_at:
             with suppress(KafkaException):
-                if self._reconnect(ATTEMPT_S) == 1:
+                broker_count = self._reconnect(ATTEMPT_S)
+                if broker_count == 1:  # a single broker cannot lag behind others
                     break
             time.sleep(PAUSE_S)
             answer = request()
         return answer
 
     def refusal(self) -> str:
-        """Return what the cluster refuses and which setting to correct; empty if it has refused nothing."""
+        """Return why the cluster has refused this client's login or TLS, and which setting to correct; empty if not."""
         self.admin.poll(0)  # delivers the client's pending errors
         login = {"mechanism": self._kafka.sasl_mechanism, "username": self._kafka.username}
-        for message in self._errors:
-            for pattern, meaning in _CAUSES:
+        for message in self._client_errors:
+            for pattern, meaning in _LOGIN_ERRORS:
                 if pattern.search(message):
                     return f"Kafka at {self._kafka.bootstrap} {meaning.format(**login)}"
         return ""
@@ -141,13 +143,13 @@ class Cluster:
     def absent(self, topics: Iterable[str]) -> list[str]:
         """Return the cluster's names of those topics that do not exist; none if no broker answers."""
         request = partial(self.refused, [*map(self._kafka.name, topics)], ABSENT_TIMEOUT_S)
-        refused = self.verified(request, lambda codes: ABSENT not in codes.values())
-        return [name for name, code in refused.items() if code == ABSENT]
+        error_codes = self.verified(request, lambda codes: ABSENT not in codes.values())
+        return [name for name, code in error_codes.items() if code == ABSENT]
 
     def partitions(self) -> tuple[dict[str, int], int]:
         """Return the number of partitions of each topic, and the number of brokers."""
-        found = self.metadata()
-        return {name: len(topic.partitions) for name, topic in found.topics.items()}, len(found.brokers)
+        metadata = self.metadata()
+        return {name: len(topic.partitions) for name, topic in metadata.topics.items()}, len(metadata.brokers)
 
     def metadata(self) -> ClusterMetadata:
         """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
@@ -156,7 +158,8 @@ class Cluster:
         except KafkaException as error:
             if refusal := self.refusal():
                 raise KafkaError(refusal) from None
-            reason = self._errors[0] if self._errors else error.args[0].str()  # the first explains more than the last
+            # The client's first error explains more than its last.
+            reason = self._client_errors[0] if self._client_errors else error.args[0].str()
             raise KafkaError(
                 f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (docs/tutorials/kafka.md), "
                 "or check QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
@@ -164,21 +167,23 @@ class Cluster:
 
     def missing(self, existing: Container[str]) -> list[Topic]:
         """Return Quorum's topics whose cluster names are not in `existing`, except those that this user may not see."""
-        absent = {name: topic for topic in TOPICS if (name := self._kafka.name(topic.name)) not in existing}
-        refused = self.refused(absent) if absent else {}
-        return [topic for name, topic in absent.items() if refused.get(name) != HIDDEN]
+        unlisted = {self._kafka.name(topic.name): topic for topic in TOPICS}
+        unlisted = {name: topic for name, topic in unlisted.items() if name not in existing}
+        error_codes = self.refused(unlisted) if unlisted else {}
+        return [topic for name, topic in unlisted.items() if error_codes.get(name) != HIDDEN]
 
-    def confirm(self, change: str, answer: Future[Any], **meanings: str) -> bool:
-        """Wait until a change is confirmed, and return whether it was made. Raises KafkaError if it is refused.
+    def confirm(self, change: str, answer: Future[Any], **message_by_error: str) -> bool:
+        """Wait for the brokers' answer to a change, and return whether it was made. Raises KafkaError if it is refused.
 
-        `meanings` has the sentence to raise for some of Kafka's errors, by name; an empty one for a harmless error.
+        `change` describes it, as in "create topic orders". `message_by_error` has the message to raise for some of
+        Kafka's errors, by name. An empty message marks an error as harmless, and then the result is False.
         """
         try:
             answer.result()
         except KafkaException as error:
-            usual = f"Kafka at {self._kafka.bootstrap} did not {change}: {error.args[0].str()}"
-            if sentence := meanings.get(error.args[0].name(), usual):
-                raise KafkaError(sentence) from None
+            default_message = f"Kafka at {self._kafka.bootstrap} did not {change}: {error.args[0].str()}"
+            if message := message_by_error.get(error.args[0].name(), default_message):
+                raise KafkaError(message) from None
             return False
         return True
 
@@ -198,39 +203,46 @@ class TopicWatch:
 
     def __init__(self, kafka: Kafka) -> None:
         self._kafka = kafka
-        self._due_at = time.monotonic() + WATCH_EVERY_S
+        self._next_request_at = time.monotonic() + WATCH_EVERY_S
         self._admin: AdminClient | None = None
-        self._answers: dict[str, Future[TopicDescription]] = {}
+        self._descriptions: dict[str, Future[TopicDescription]] = {}
         self.topics: set[str] = set()
         """The topics to watch, without the namespace."""
         self.ids: dict[str, str] = {}
-        """The first id seen under each name on the cluster; empty if the topic was already gone."""
+        """The first id of each topic, by its name on the cluster; empty if the topic was already gone."""
         self.partitions: dict[str, int] = {}
-        """Number of partitions of each of `topics` at the last look."""
+        """Number of partitions of each of `topics` at the last check."""
 
     def check(self) -> None:
-        """Raise RecreatedError once a topic has a new id. Never waits."""
-        if self._answers:
-            if all(each.done() for each in self._answers.values()):
-                self._compare()
-                self._answers = {}
-        elif self.topics and time.monotonic() >= self._due_at:
-            self._due_at = time.monotonic() + WATCH_EVERY_S
+        """Raise RecreatedError once a watched topic has a new id. Call it often; it never waits.
+
+        One call sends the request for the topics' descriptions, and a later one reads the answers.
+        """
+        if self._descriptions:
+            if all(description.done() for description in self._descriptions.values()):
+                self._apply_descriptions()
+                self._descriptions = {}
+        elif self.topics and time.monotonic() >= self._next_request_at:
+            self._next_request_at = time.monotonic() + WATCH_EVERY_S
             if self._admin is None:
                 self._admin = _shared_admin(self._kafka)
             self._admin.poll(0)  # drops connection errors, which the consumer reports
             names = TopicCollection([*map(self._kafka.name, self.topics)])
-            self._answers = self._admin.describe_topics(names, request_timeout=DESCRIBE_TIMEOUT_S)
+            self._descriptions = self._admin.describe_topics(names, request_timeout=DESCRIBE_TIMEOUT_S)
 
-    def _compare(self) -> None:
-        for name, answer in self._answers.items():
-            if (error := answer.exception()) is None:
-                found = str(answer.result().topic_id)
-                self.partitions[name.removeprefix(self._kafka.namespace)] = len(answer.result().partitions)
-                if self.ids.setdefault(name, found) != found:
+    def _apply_descriptions(self) -> None:
+        """Store each described topic's number of partitions, and raise RecreatedError if its id has changed."""
+        for name, answer in self._descriptions.items():
+            error = answer.exception()
+            if error is None:
+                description = answer.result()
+                self.partitions[name.removeprefix(self._kafka.namespace)] = len(description.partitions)
+                topic_id = str(description.topic_id)
+                first_id = self.ids.setdefault(name, topic_id)
+                if topic_id != first_id:
                     raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook.md#lost-topic")
             elif isinstance(error, KafkaException) and error.args[0].code() == ABSENT:
-                self.ids.setdefault(name, "")
+                self.ids.setdefault(name, "")  # so that any later id counts as a change
 
     def close(self) -> None:
         """Let go of the client in this thread, before a traceback can tie it into a cycle (see `Cluster`)."""
@@ -245,17 +257,21 @@ def topic_ids(kafka: Kafka, topics: Collection[str]) -> dict[str, str]:
     if not topics:
         return {}
     admin = _shared_admin(kafka)
-    names = {kafka.name(topic): topic for topic in topics}
-    answers = admin.describe_topics(TopicCollection([*names]), request_timeout=ABSENT_TIMEOUT_S)
-    return {names[name]: str(each.result().topic_id) for name, each in answers.items() if each.exception() is None}
+    topic_by_name = {kafka.name(topic): topic for topic in topics}
+    answers = admin.describe_topics(TopicCollection([*topic_by_name]), request_timeout=ABSENT_TIMEOUT_S)
+    return {
+        topic_by_name[name]: str(answer.result().topic_id)
+        for name, answer in answers.items()
+        if answer.exception() is None
+    }
 
 
 def _shared_admin(kafka: Kafka) -> AdminClient:
     """Return the one client with which this process watches a cluster's topics. It lives while a watch uses it."""
-    admin = _WATCHING.get(kafka)
+    admin = _SHARED_ADMINS.get(kafka)
     if admin is None:
         admin = new_client(AdminClient, kafka.client() | {"log_level": 0})
-        _WATCHING[kafka] = admin
+        _SHARED_ADMINS[kafka] = admin
     return admin
 
 
@@ -268,16 +284,17 @@ def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
     )
 
 
-def _remember(errors: list[str], error: ClientError) -> None:
+def _record_client_error(errors: list[str], error: ClientError) -> None:
+    """Add a client's error to `errors`, unless it only says that all brokers are down, which names no cause."""
     if error.code() != ClientError._ALL_BROKERS_DOWN:  # noqa: SLF001 - the binding's own name for it
         errors.append(error.str())
 
 
 def wait_until(is_done: Callable[[], bool], timeout_s: float, pause_s: float = PAUSE_S) -> bool:
     """Call `is_done` every `pause_s` seconds until it is true. Return False if `timeout_s` passes first."""
-    until = time.monotonic() + timeout_s
+    give_up_at = time.monotonic() + timeout_s
     while not is_done():
-        if time.monotonic() > until:
+        if time.monotonic() > give_up_at:
             return False
         time.sleep(pause_s)
     return True

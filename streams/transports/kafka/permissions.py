@@ -78,19 +78,27 @@ class Right(NamedTuple):
 
 
 def rights_of(role: Role) -> list[Right]:
-    """Return the rights that a role needs, with names without the namespace."""
-    measured = [topic.name for topic in TOPICS if role == "alerts" and role not in topic.read_by]  # for the lake's lag
-    checked = dict.fromkeys([*measured, *read_by(role), *written_by(role)] if role != "external" else [])
-    return [
-        *(Right(TOPIC, name, AclOperation.DESCRIBE) for name in measured),
-        *(Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS) for name in checked),
-        *map(Right.to_read, read_by(role)),
-        *map(Right.to_write, written_by(role)),
-        *(Right(GROUP, name, AclOperation.READ) for name in GROUPS.get(role, ())),
-        *(Right(GROUP, name, AclOperation.DESCRIBE) for name in SHARED_GROUPS),
-        *(Right(GROUP, name, AclOperation.DESCRIBE) for name in WATCHED_GROUPS if role == "alerts"),
-        *(Right(TRANSACTION, name, AclOperation.WRITE) for name in TRANSACTIONS.get(role, ())),
-    ]
+    """Return the Kafka permissions that a role needs, with names without the namespace."""
+    # The alerts worker measures how far the lake lags, for which it needs the end offsets of all topics.
+    measured_topics = [topic.name for topic in TOPICS if role not in topic.read_by] if role == "alerts" else []
+    rights = [Right(TOPIC, name, AclOperation.DESCRIBE) for name in measured_topics]
+
+    # Quorum's workers check that the settings of their topics lose no records. A user's external program does not.
+    if role != "external":
+        checked_topics = dict.fromkeys([*measured_topics, *read_by(role), *written_by(role)])
+        rights += (Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS) for name in checked_topics)
+
+    rights += map(Right.to_read, read_by(role))
+    rights += map(Right.to_write, written_by(role))
+
+    # A client must name a group to read at all. The alerts worker also notices when a group's last member is gone.
+    rights += (Right(GROUP, name, AclOperation.READ) for name in GROUPS.get(role, ()))
+    rights += (Right(GROUP, name, AclOperation.DESCRIBE) for name in SHARED_GROUPS)
+    if role == "alerts":
+        rights += (Right(GROUP, name, AclOperation.DESCRIBE) for name in WATCHED_GROUPS)
+
+    rights += (Right(TRANSACTION, name, AclOperation.WRITE) for name in TRANSACTIONS.get(role, ()))
+    return rights
 
 
 def read_by(role: Role) -> list[str]:
@@ -121,19 +129,22 @@ def operation_name(operation: AclOperation) -> str:
 
 
 def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
-    """Return a sentence that names the missing rights and the command that grants them.
+    """Return an error message that names missing Kafka permissions and the command that grants them.
 
-    `rights` use the cluster's names.
+    The names in `rights` include the namespace.
     """
-    user = f"user {kafka.username!r}" if kafka.username else "this user"
-    kinds: dict[tuple[str, str], list[str]] = {}
+    names_by_permission: dict[tuple[str, str], list[str]] = {}
     for right in rights:
-        kinds.setdefault((operation_name(right.operation), kind_name(right.kind)), []).append(right.name)
-    missing = [
-        f"{operation} on {kind}{'s' * (len(names) > 1)} {', '.join(names)}"
-        for (operation, kind), names in kinds.items()
-    ]
-    return f"{user} lacks {' and '.join(missing)}; run `quorum ops acl --apply` as the cluster's administrator"
+        permission = operation_name(right.operation), kind_name(right.kind)
+        names_by_permission.setdefault(permission, []).append(right.name)
+
+    phrases = []  # such as "Read on topics orders, fills"
+    for (operation, kind), names in names_by_permission.items():
+        plural = "s" if len(names) > 1 else ""
+        phrases.append(f"{operation} on {kind}{plural} {', '.join(names)}")
+
+    user = f"user {kafka.username!r}" if kafka.username else "this user"
+    return f"{user} lacks {' and '.join(phrases)}; run `quorum ops acl --apply` as the cluster's administrator"
 
 
 def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
@@ -141,12 +152,15 @@ def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
 
     The message names a missing topic or consumer group permission, which Kafka's clients do not.
     """
-    text = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
-    if role in ROLES and re.search("group_?authorization_?failed", text, re.IGNORECASE):
+    reason = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
+    if role in ROLES and re.search("group_?authorization_?failed", reason, re.IGNORECASE):
         return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])
+
+    # A lost topic causes many different errors, so the brokers are asked after any error of Kafka or of the log.
     if isinstance(error, KafkaException | LogError):
-        with suppress(KafkaError):  # invalid settings, which `text` reports
-            absent = Cluster(kafka).absent(topic.name for topic in TOPICS)
-            if absent and (missing := no_topic(kafka, absent)) not in text:
-                return f"{missing} (the failure: {text})"
-    return text
+        with suppress(KafkaError):  # invalid settings, which `reason` reports
+            if absent_topics := Cluster(kafka).absent(topic.name for topic in TOPICS):
+                about_topics = no_topic(kafka, absent_topics)
+                if about_topics not in reason:
+                    return f"{about_topics} (the failure: {reason})"
+    return reason

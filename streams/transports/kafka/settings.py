@@ -42,7 +42,7 @@ MAX_MESSAGE_BYTES = 16_000_000
 MIN_MESSAGE_BYTES = 1 << 20
 """Lower bound of `Kafka.max_message_bytes`, just below Kafka's default. Larger snapshots are split to fit."""
 FOREVER = "forever"
-_EXPIRING = [topic.name for topic in TOPICS if topic.retention_days > 0]
+_EXPIRING_TOPICS = [topic.name for topic in TOPICS if topic.retention_days > 0]
 _RETENTION = re.compile(rf"(?:([a-z-]+)=)?([1-9][0-9]{{0,4}}|{FOREVER})")
 _EXTENSION = re.compile(r"(?!auth=)([A-Za-z]+)=([!-~]+)")  # RFC 7628
 _MSK_REGION = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com")
@@ -103,12 +103,15 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
 
     def days_kept(self, topic: Topic) -> int:
         """Return a topic's retention in days, or -1 for ever. Raises KafkaError if `retention_days` is invalid."""
-        chosen = _retention(self.retention_days) if topic.name in _EXPIRING else {}
-        return chosen.get(topic.name, chosen.get("", topic.retention_days))
+        days_by_topic = _parse_retention(self.retention_days) if topic.name in _EXPIRING_TOPICS else {}
+        default_days = days_by_topic.get("", topic.retention_days)
+        return days_by_topic.get(topic.name, default_days)
 
     def extensions(self) -> dict[str, str]:
         """Return the SASL extensions that go with a token. Raises KafkaError if they are invalid."""
-        return _pairs("OAUTH_EXTENSIONS", self.oauth_extensions, _EXTENSION, "logicalCluster=lkc-1,identityPoolId=p-1")
+        return _parse_pairs(
+            "OAUTH_EXTENSIONS", self.oauth_extensions, _EXTENSION, "logicalCluster=lkc-1,identityPoolId=p-1"
+        )
 
     def tokens(self) -> Tokens | None:
         """Return the source of login tokens for SASL OAUTHBEARER or AWS_MSK_IAM; None for other mechanisms.
@@ -119,10 +122,15 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             return None
         if not self.security.startswith("sasl"):
             raise KafkaError(f"{self.sasl_mechanism} needs {ENVIRONMENT}SECURITY=sasl_ssl")
+
+        # An MSK token is signed for a region, which the brokers' host names usually contain.
         if self.sasl_mechanism == "AWS_MSK_IAM":
-            if not (region := self.aws_region or next(iter(_MSK_REGION.findall(self.bootstrap)), "")):
+            region = self.aws_region or next(iter(_MSK_REGION.findall(self.bootstrap)), "")
+            if not region:
                 raise KafkaError(f"the brokers' names show no AWS region; set {ENVIRONMENT}AWS_REGION")
             return shared_tokens(msk_token, region)
+
+        # An OAuth server receives the client's secret, so the connection to it must be private.
         if not (self.oauth_url and self.username and self.password):
             raise KafkaError(f"OAUTHBEARER needs {ENVIRONMENT}OAUTH_URL, _USERNAME (the client's id) and _PASSWORD")
         try:
@@ -134,11 +142,15 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         return shared_tokens(oauth_token, self.oauth_url, self.username, self.password, self.oauth_scope)
 
     def _token_for_client(self, tokens: Tokens, _options: str) -> tuple[str, float, str, dict[str, str]]:
+        """Return a valid token in the form that librdkafka's callback `oauth_cb` needs."""
         token = tokens.current()
         return token.value, token.expires_at, self.username, self.extensions()
 
     def client(self, **settings: Any) -> dict[str, Any]:  # noqa: ANN401 - librdkafka's own values
-        """Return the settings of a librdkafka client, for `new_client`."""
+        """Return the settings of a librdkafka client, for `new_client`: address, TLS and login.
+
+        `settings` add to them or override them, with underscores for the dots in librdkafka's names.
+        """
         config: dict[str, Any] = {
             "bootstrap.servers": self.bootstrap,
             "security.protocol": self.security,
@@ -146,12 +158,13 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             "metadata.max.age.ms": 30_000,  # it would otherwise shrink with the interval
             "reconnect.backoff.max.ms": 1_000,
         }
-        files = {
+        tls_files = {
             "ssl.ca.location": self.ca_file,
             "ssl.certificate.location": self.certificate_file,
             "ssl.key.location": self.key_file,
         }
-        config |= {name: path for name, path in files.items() if path}
+        config |= {name: path for name, path in tls_files.items() if path}
+
         if tokens := self.tokens():
             config |= {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": partial(self._token_for_client, tokens)}
         elif self.security.startswith("sasl"):
@@ -221,15 +234,20 @@ def kafka_from(environment: Mapping[str, str] = VARIABLES) -> Kafka:
         for name, value in environment.items()
         if name.startswith(ENVIRONMENT)
     }
-    secret = values.pop("password_secret", "")
-    if secret:
+
+    secret_name = values.pop("password_secret", "")
+    if secret_name:
         if "password" in values:
             raise KafkaError(f"{ENVIRONMENT}PASSWORD and {ENVIRONMENT}PASSWORD_SECRET are both set; keep one")
-        values = _read_secret(secret) | values
-    unknown = sorted(set(values) - set(Kafka.__struct_fields__))
-    if unknown:
-        known = ", ".join(f"{ENVIRONMENT}{name.upper()}" for name in (*Kafka.__struct_fields__, "password_secret"))
-        raise KafkaError(f"{ENVIRONMENT}{unknown[0].upper()} is not a setting; the settings are {known}")
+        values = _read_secret(secret_name) | values
+
+    # A misspelled variable would otherwise be ignored, and its default used.
+    unknown_names = sorted(set(values) - set(Kafka.__struct_fields__))
+    if unknown_names:
+        valid_names = ", ".join(
+            f"{ENVIRONMENT}{name.upper()}" for name in (*Kafka.__struct_fields__, "password_secret")
+        )
+        raise KafkaError(f"{ENVIRONMENT}{unknown_names[0].upper()} is not a setting; the settings are {valid_names}")
     for name in ("ca_file", "certificate_file", "key_file"):
         if values.get(name) and not Path(values[name]).is_file():
             raise KafkaError(f"{ENVIRONMENT}{name.upper()}: no file at {values[name]}")
@@ -237,7 +255,9 @@ def kafka_from(environment: Mapping[str, str] = VARIABLES) -> Kafka:
         kafka = msgspec.convert(values, Kafka, strict=False)
     except msgspec.ValidationError as error:
         raise KafkaError(f"invalid {ENVIRONMENT}* setting in the environment: {error}") from None
-    _retention(kafka.retention_days)
+
+    # These calls only validate, so that a wrong value fails now and not at its first use.
+    _parse_retention(kafka.retention_days)
     if kafka.tokens():
         kafka.extensions()
     elif kafka.oauth_url:
@@ -245,21 +265,33 @@ def kafka_from(environment: Mapping[str, str] = VARIABLES) -> Kafka:
     return kafka
 
 
-def _pairs(setting: str, text: str, pattern: re.Pattern[str], example: str) -> dict[str, str]:
-    """Read a list of `NAME=VALUE`. Raises KafkaError unless each item fits the pattern."""
-    items = [pattern.fullmatch(each.strip()) for each in text.split(",") if text]
-    if not all(items):
-        raise KafkaError(f"{ENVIRONMENT}{setting} is not a list such as {example}")
-    return {each[1] or "": each[2] for each in items if each}
+def _parse_pairs(setting: str, text: str, pattern: re.Pattern[str], example: str) -> dict[str, str]:
+    """Parse a setting's `text`, a comma-separated list of `NAME=VALUE`. A value without a name gets the name "".
+
+    `pattern` has a group for the name and one for the value. Raises KafkaError unless every item matches it.
+    """
+    pairs: dict[str, str] = {}
+    for item in text.split(",") if text else ():
+        match = pattern.fullmatch(item.strip())
+        if not match:
+            raise KafkaError(f"{ENVIRONMENT}{setting} is not a list such as {example}")
+        name, value = match.groups()
+        pairs[name or ""] = value
+    return pairs
 
 
-def _retention(text: str) -> dict[str, int]:
-    chosen = _pairs("RETENTION_DAYS", text, _RETENTION, f"14,ticks=3,news={FOREVER}")
-    if others := [name for name in chosen if name and name not in _EXPIRING]:
+def _parse_retention(text: str) -> dict[str, int]:
+    """Parse a value such as `14,ticks=3,news=forever` into days by topic. Raises KafkaError.
+
+    The key "" stands for all other topics, and -1 days for ever.
+    """
+    days_by_topic = _parse_pairs("RETENTION_DAYS", text, _RETENTION, f"14,ticks=3,news={FOREVER}")
+    if permanent_topics := [name for name in days_by_topic if name and name not in _EXPIRING_TOPICS]:
         raise KafkaError(
-            f"{ENVIRONMENT}RETENTION_DAYS names {others[0]}, but records may expire only in {', '.join(_EXPIRING)}"
+            f"{ENVIRONMENT}RETENTION_DAYS names {permanent_topics[0]}, but records may expire only in "
+            f"{', '.join(_EXPIRING_TOPICS)}"
         )
-    return {name: -1 if days == FOREVER else int(days) for name, days in chosen.items()}
+    return {name: -1 if days == FOREVER else int(days) for name, days in days_by_topic.items()}
 
 
 class _Login(msgspec.Struct):
@@ -268,7 +300,10 @@ class _Login(msgspec.Struct):
 
 
 def _read_secret(name: str) -> dict[str, str]:
-    """Return the password, and the username if the secret contains one. Errors never quote the secret."""
+    """Return the password, and the username if there is one, from a secret in AWS Secrets Manager.
+
+    The secret is a JSON object as Amazon MSK stores it, or else the bare password. Errors never quote it.
+    """
     try:
         text = aws_secret(name)
     except SecretError as error:

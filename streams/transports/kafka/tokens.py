@@ -47,39 +47,44 @@ class Tokens:
         """`fetch` returns a new token, or raises KafkaError."""
         self._fetch = fetch
         self._clock = clock
-        self._fetching = threading.Lock()
+        self._fetch_lock = threading.Lock()
         self._token = BearerToken("", 0.0)
         self._renew_at = 0.0
 
     def current(self) -> BearerToken:
         """Return a valid token. Waits only if there is none, and raises KafkaError if none can be had."""
         if not self._is_valid(self._token):
-            with self._fetching:
+            with self._fetch_lock:
                 if not self._is_valid(self._token):
                     self._renew()
-        elif self._clock() >= self._renew_at and self._fetching.acquire(blocking=False):
-            threading.Thread(target=self._renew_early, name="token", daemon=True).start()
+        elif self._clock() >= self._renew_at and self._fetch_lock.acquire(blocking=False):
+            threading.Thread(target=self._renew_in_background, name="token", daemon=True).start()
         return self._token
 
     def _is_valid(self, token: BearerToken) -> bool:
         return token.expires_at - self._clock() > MIN_LIFE_S
 
     def _renew(self) -> None:
+        """Fetch a new token, and plan its renewal for half of its life. Raises KafkaError."""
         token = self._fetch()
         if not (self._is_valid(token) and _BEARER.fullmatch(token.value)):
             raise KafkaError("the new token for Kafka is malformed or has expired; check its issuer and this clock")
         self._renew_at = (self._clock() + token.expires_at) / 2
         self._token = token
 
-    def _renew_early(self) -> None:
+    def _renew_in_background(self) -> None:
+        """Renew a token that is still valid, and release the lock that `current` has acquired for this thread.
+
+        A failure is only logged and retried later, because the old token still works.
+        """
         try:
             self._renew()
         except KafkaError as error:
             self._renew_at = self._clock() + RETRY_S
-            left_s = round(self._token.expires_at - self._clock())
-            log.warning("the token for Kafka was not renewed", extra={"error": str(error), "expires_in_s": left_s})
+            remaining_s = round(self._token.expires_at - self._clock())
+            log.warning("the token for Kafka was not renewed", extra={"error": str(error), "expires_in_s": remaining_s})
         finally:
-            self._fetching.release()
+            self._fetch_lock.release()
 
 
 @cache
@@ -94,12 +99,12 @@ def oauth_token(url: str, client_id: str, secret: str, scope: str) -> BearerToke
         from authlib.integrations.requests_client import OAuth2Session, OAuthError  # noqa: PLC0415 - optional
     except ImportError:
         raise KafkaError(not_installed("authlib")) from None
-    asked_at = time.time()
+    requested_at = time.time()
     try:
         with OAuth2Session(client_id, secret, scope=scope or None) as session:
             answer = session.fetch_token(url, grant_type="client_credentials", timeout=TIMEOUT_S, allow_redirects=False)
         value = msgspec.convert(answer["access_token"], str)
-        return BearerToken(value, asked_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))
+        return BearerToken(value, requested_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))
     except OAuthError as error:
         code = f" ({error.error})" if error.error in _OAUTH_ERRORS else ""
         raise KafkaError(
@@ -125,7 +130,8 @@ def msk_token(region: str) -> BearerToken:
         if (credentials := _aws_session(region).get_credentials()) is None:
             raise NoCredentialsError
         provider = CredentialProvider()
-        provider.load = credentials.get_frozen_credentials  # the signer's own chain would miss withheld keys
+        # The signer's own search for credentials would miss the keys that Quorum withholds from the environment.
+        provider.load = credentials.get_frozen_credentials
         value, expires_ms = MSKAuthTokenProvider.generate_auth_token_from_credentials_provider(region, provider)
     except (BotoCoreError, ClientError) as error:
         raise KafkaError(
@@ -143,28 +149,29 @@ def _aws_session(region: str) -> Any:  # noqa: ANN401 - boto3 has no types
     return new_session(region)
 
 
-def new_client[C](kind: Callable[[dict[str, Any]], C], config: Mapping[str, Any]) -> C:
-    """Return a producer, consumer or admin client of confluent-kafka. Raises KafkaError if it gets no token.
+def new_client[C](client_class: Callable[[dict[str, Any]], C], config: Mapping[str, Any]) -> C:
+    """Return a producer, consumer or admin client of confluent-kafka. Raises KafkaError if it gets no login token."""
+    get_token = config.get("oauth_cb")
+    if get_token is None:
+        return client_class(dict(config))
+    get_token("")  # fails here if it fails at all, because the client would hide the error
 
-    With tokens, the constructors end by sleeping for a whole second while another thread delivers the first one. A
-    kill switch or a takeover opens many clients in a row, so that second passes in a thread of its own.
-    """
-    if (deliver := config.get("oauth_cb")) is None:
-        return kind(dict(config))
-    deliver("")  # the client would hide the error
-    delivered: Future[None] = Future()
+    token_delivered: Future[None] = Future()
 
-    def deliver_and_tell(options: str) -> object:
-        token = deliver(options)
-        if not delivered.done():
-            delivered.set_result(None)
+    def get_token_and_signal(options: str) -> object:
+        token = get_token(options)
+        if not token_delivered.done():
+            token_delivered.set_result(None)
         return token
 
-    cls: Any = kind
+    # With tokens, the constructor ends by sleeping for a whole second while another thread delivers the first one. A
+    # kill switch or a takeover opens many clients in a row and cannot wait for that. So `__init__` runs in a thread,
+    # and the client is returned as soon as it has its token.
+    cls: Any = client_class
     client: C = cls.__new__(cls)
     pool = ThreadPoolExecutor(1, "kafka-login")
-    constructed = pool.submit(cls.__init__, client, {**config, "oauth_cb": deliver_and_tell})
+    constructed = pool.submit(cls.__init__, client, {**config, "oauth_cb": get_token_and_signal})
     pool.shutdown(wait=False)
-    for first in wait([delivered, constructed], return_when=FIRST_COMPLETED).done:
-        first.result()
+    for finished in wait([token_delivered, constructed], return_when=FIRST_COMPLETED).done:
+        finished.result()  # raises the constructor's error
     return client

@@ -30,7 +30,7 @@ log = getLogger("quorum.topics")
 
 
 class TopicFindings(NamedTuple):
-    """What a check has found in the topics that this user can see."""
+    """The result of checking the settings of the topics that this user can see."""
 
     unsafe: Sequence[Unsafe] = ()
     unchecked: str = ""
@@ -47,48 +47,64 @@ class TopicFindings(NamedTuple):
             raise KafkaError(f"{what} cannot start on topics that can lose records (docs/kafka.md): {reasons}")
 
 
-def wanted_replicas(kafka: Kafka, brokers: int) -> int:
-    """Return the number of replicas that topics should have on a cluster in which so many brokers are up."""
-    return kafka.replicas or (1 if brokers == len(kafka.brokers) == 1 else REPLICAS)
+def wanted_replicas(kafka: Kafka, live_broker_count: int) -> int:
+    """Return the number of replicas that topics should have: as configured, or else one on a lone broker, or three."""
+    if kafka.replicas:
+        return kafka.replicas
+    is_single_broker = live_broker_count == 1 and len(kafka.brokers) == 1
+    return 1 if is_single_broker else REPLICAS
 
 
 def check_topics(kafka: Kafka) -> TopicFindings:
-    """Read and judge the settings of the existing topics. Raises KafkaError if no broker answers."""
+    """Return the settings of existing topics that can lose records. Raises KafkaError if no broker answers."""
     cluster = Cluster(kafka)
     metadata = cluster.metadata()
-    wanted = wanted_replicas(kafka, len(metadata.brokers))
-    topics = {name: topic for topic in TOPICS if (name := kafka.name(topic.name)) in metadata.topics}
-    resources = [ConfigResource(ResourceType.TOPIC, name) for name in topics]
-    answers: dict[ConfigResource, Future[dict[str, ConfigEntry]]] = {}
+    wanted_count = wanted_replicas(kafka, len(metadata.brokers))
+    topics = {kafka.name(topic.name): topic for topic in TOPICS}
+    existing_names = [name for name in topics if name in metadata.topics]
 
-    def describe(wait_s: float) -> None:
-        answers.update(cluster.admin.describe_configs(resources, request_timeout=wait_s))
-        answers[resources[0]].result()  # all fail together if the broker that was asked has died
-
-    if resources:
-        with suppress(KafkaException):  # each answer has its own error
-            cluster.ask(describe, DESCRIBE_TIMEOUT_S)
     unsafe: list[Unsafe] = []
-    lacking = []
+    missing_rights = []
     failure = ""
-    for resource, answer in answers.items():
+    for resource, answer in _describe_settings(cluster, existing_names).items():
         name = resource.name
-        replicas = min((len(each.replicas) for each in metadata.topics[name].partitions.values()), default=wanted)
-        if replicas < wanted:
-            unsafe.append(too_few_replicas(name, replicas, wanted))
+
+        # A topic is only as safe as its least replicated partition.
+        partitions = metadata.topics[name].partitions.values()
+        replica_count = min((len(partition.replicas) for partition in partitions), default=wanted_count)
+        if replica_count < wanted_count:
+            unsafe.append(too_few_replicas(name, replica_count, wanted_count))
+
         try:
-            config = {setting: each.value for setting, each in answer.result().items() if each.value is not None}
+            settings = answer.result()
         except KafkaException as error:
             if error.args[0].code() == HIDDEN:
-                lacking.append(Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS))
+                missing_rights.append(Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS))
             elif error.args[0].code() != ABSENT:
                 failure = f"Kafka at {kafka.bootstrap} does not describe {name} ({error.args[0].str()})"
-        else:
-            unsafe += unsafe_settings(kafka, topics[name], replicas, config)
-    reason = denied(kafka, lacking) if lacking else failure
-    return TopicFindings(
-        unsafe, reason and f"topic settings are not checked, so records could be lost unnoticed: {reason}"
-    )
+            continue
+        values = {key: setting.value for key, setting in settings.items() if setting.value is not None}
+        unsafe += unsafe_settings(kafka, topics[name], replica_count, values)
+
+    why_unchecked = denied(kafka, missing_rights) if missing_rights else failure
+    if not why_unchecked:
+        return TopicFindings(unsafe)
+    return TopicFindings(unsafe, f"topic settings are not checked, so records could be lost unnoticed: {why_unchecked}")
+
+
+def _describe_settings(cluster: Cluster, names: Sequence[str]) -> dict[ConfigResource, Future[dict[str, ConfigEntry]]]:
+    """Ask the brokers for the settings of some topics, and return each topic's answer, which may be an error."""
+    resources = [ConfigResource(ResourceType.TOPIC, name) for name in names]
+    answers: dict[ConfigResource, Future[dict[str, ConfigEntry]]] = {}
+
+    def request(wait_s: float) -> None:
+        answers.update(cluster.admin.describe_configs(resources, request_timeout=wait_s))
+        answers[resources[0]].result()  # all fail together if the broker has died, and raising causes a retry
+
+    if resources:
+        with suppress(KafkaException):  # each answer keeps its error
+            cluster.ask(request, DESCRIBE_TIMEOUT_S)
+    return answers
 
 
 def refuse_first_start(kafka: Kafka) -> None:
@@ -99,6 +115,7 @@ def refuse_first_start(kafka: Kafka) -> None:
 
 
 def _is_unused(kafka: Kafka) -> bool:
+    """Return whether the journal is known to be empty, so that no book has ever run here."""
     try:
         return not any(end for _, end in bounds_of(kafka, partitions_of([JOURNAL])).values())
     except KafkaError:  # a feed may not see the journal, and stops need its prices
@@ -125,12 +142,19 @@ class TopicSettingsWatch(WorkerService):
             yield EVERY_S
 
     def _report(self, findings: TopicFindings) -> None:
+        """Update the metrics on topic settings, and log each problem that the previous check did not have."""
         metrics.UNCHECKED_TOPICS.set(bool(findings.unchecked))
         metrics.UNSAFE_SETTINGS.set(len(findings.unsafe))
-        known = self._findings.lines()
-        lines = findings.lines()
-        for line in (each for each in lines if each not in known):
-            (log.warning if line == findings.unchecked else log.error)(line)
-        if known and not lines:
+
+        previous_problems = self._findings.lines()
+        problems = findings.lines()
+        for problem in problems:
+            if problem in previous_problems:
+                continue
+            if problem == findings.unchecked:  # the settings may well be safe
+                log.warning(problem)
+            else:
+                log.error(problem)
+        if previous_problems and not problems:
             log.info("the settings of all topics are safe now")
         self._findings = findings

@@ -23,7 +23,7 @@ MIN_COMPACTION_LAG_MS = MS_PER_HOUR
 """Minimum age in ms before compaction may delete a record, because a restarted desk may need an older snapshot."""
 COMPACTED_SEGMENT_BYTES = 64 << 20
 """Segment size of compacted topics. It is far below the default 1 GiB, as compaction skips the newest segment."""
-LARGE = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
+_LARGE_RECORD_TOPICS = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
 """Topics whose records may be larger than one event from outside."""
 CLUSTER_HINT = "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
 
@@ -51,17 +51,17 @@ class Unsafe(NamedTuple):
 
     topic: str
     setting: str
-    found: str
+    actual: str
     wanted: str
     harm: str
 
 
-def _at_least(setting: str, least: int, harm: str, wanted: int | None = None) -> TopicRule:
-    return TopicRule(setting, wanted or least, lambda found: int(found) >= least, harm)
+def _at_least(setting: str, minimum: int, harm: str, wanted: int | None = None) -> TopicRule:
+    return TopicRule(setting, wanted or minimum, lambda value: int(value) >= minimum, harm)
 
 
 def _exactly(setting: str, wanted: str, harm: str) -> TopicRule:
-    return TopicRule(setting, wanted, lambda found: found == wanted, harm)
+    return TopicRule(setting, wanted, lambda value: value == wanted, harm)
 
 
 _TIMESTAMP_LIMITS = (
@@ -73,26 +73,34 @@ _TIMESTAMP_LIMITS = (
 
 
 def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[TopicRule]:
+    """Yield a rule for each setting that a topic with so many replicas needs in order to lose no record."""
+    # The broker must not delete records early. For both limits, a negative value means none.
     days = kafka.days_kept(topic)
-    kept_ms = days * MS_PER_DAY if days > 0 else ANY_AGE_MS
-    harm = f"deletes records before day {days} ends (see {ENVIRONMENT}RETENTION_DAYS)"
-    yield TopicRule(
-        "retention.ms",
-        kept_ms if days > 0 else -1,
-        lambda found: not 0 <= int(found) < kept_ms,
-        harm if days > 0 else "deletes records that a book needs for its whole life",
-    )
-    yield TopicRule("retention.bytes", -1, lambda found: int(found) < 0, "deletes records whatever their age")
+    if days > 0:
+        min_retention_ms = days * MS_PER_DAY
+        wanted_retention_ms = min_retention_ms
+        harm = f"deletes records before day {days} ends (see {ENVIRONMENT}RETENTION_DAYS)"
+    else:
+        min_retention_ms = ANY_AGE_MS
+        wanted_retention_ms = -1
+        harm = "deletes records that a book needs for its whole life"
+    yield TopicRule("retention.ms", wanted_retention_ms, lambda value: not 0 <= int(value) < min_retention_ms, harm)
+    yield TopicRule("retention.bytes", -1, lambda value: int(value) < 0, "deletes records whatever their age")
     if topic.compacted:
         yield _at_least("min.compaction.lag.ms", MIN_COMPACTION_LAG_MS, "deletes states that a restart may need")
     else:
-        yield TopicRule("cleanup.policy", "delete", lambda found: "compact" not in found, "keeps one record per key")
+        yield TopicRule("cleanup.policy", "delete", lambda value: "compact" not in value, "keeps one record per key")
+
+    # A confirmed record must survive the loss of a broker. With fewer than three replicas, waiting for two of them
+    # would let that loss stop all writing.
     yield _exactly("unclean.leader.election.enable", "false", "lets a broker take over without the newest records")
-    in_sync = 2 if replicas >= REPLICAS else 1
+    min_in_sync = 2 if replicas >= REPLICAS else 1
     harm = f"with {replicas} replicas either confirms what only one broker has, or can never be met"
-    yield TopicRule("min.insync.replicas", in_sync, lambda found: in_sync <= int(found) <= replicas, harm)
+    yield TopicRule("min.insync.replicas", min_in_sync, lambda value: min_in_sync <= int(value) <= replicas, harm)
+
+    # The broker must accept each record as it was sent.
     yield _exactly("message.timestamp.type", "CreateTime", "replaces the times of records, also in a restore")
-    if topic.name in LARGE:
+    if topic.name in _LARGE_RECORD_TOPICS:
         harm = f"refuses records that workers send (see {ENVIRONMENT}MAX_MESSAGE_BYTES)"
         yield _at_least("max.message.bytes", kafka.max_message_bytes, harm)
     else:
@@ -128,31 +136,41 @@ def creation_commands(topics: Iterable[PlannedTopic]) -> Iterator[str]:
 
 
 def unsafe_settings(kafka: Kafka, topic: Topic, replicas: int, config: Mapping[str, str]) -> Iterator[Unsafe]:
-    """Yield what is unsafe among the settings in force, whether they are the topic's own or the brokers' defaults."""
-    without_effect = {"compact": ("retention.ms", "retention.bytes"), "delete": ("min.compaction.lag.ms",)}
-    ignored = without_effect.get(config.get("cleanup.policy", ""), ()) if topic.compacted else ()
+    """Yield each setting in `config` that can lose a topic's records, be it set on the topic or a broker's default."""
+    # Retention has no effect on a topic that is only compacted, nor the compaction lag on one that never is.
+    ignored_by_policy = {"compact": ("retention.ms", "retention.bytes"), "delete": ("min.compaction.lag.ms",)}
+    ignored = ignored_by_policy.get(config.get("cleanup.policy", ""), ()) if topic.compacted else ()
+
     for setting, wanted, is_safe, harm in (*_rules(kafka, topic, replicas), *_TIMESTAMP_LIMITS):
         if setting in config and setting not in ignored and not is_safe(config[setting]):
             yield Unsafe(kafka.name(topic.name), setting, config[setting], str(wanted), harm)
 
 
-def too_few_replicas(topic: str, found: int, wanted: int) -> Unsafe:
+def too_few_replicas(topic: str, actual: int, wanted: int) -> Unsafe:
     """Return the finding for a topic with fewer replicas than it should have."""
-    return Unsafe(topic, "replicas", str(found), str(wanted), "survives the loss of fewer brokers than planned")
+    return Unsafe(topic, "replicas", str(actual), str(wanted), "survives the loss of fewer brokers than planned")
 
 
 def explained(findings: Iterable[Unsafe]) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong and the command that corrects it. Topics with the same fault share a sentence."""
-    groups: dict[Unsafe, list[str]] = defaultdict(list)
-    for each in findings:
-        groups[each._replace(topic="")].append(each.topic)
-    for (_, setting, found, wanted, harm), (first, *others) in groups.items():
-        alter = f"kafka-configs.sh $CLUSTER --alter --entity-type topics --add-config {setting}={wanted} --entity-name"
+    """Yield, for each unsafe topic setting, a sentence on what is wrong and one on how to correct it.
+
+    Topics with the same fault share their sentences.
+    """
+    topics_by_fault: dict[Unsafe, list[str]] = defaultdict(list)
+    for finding in findings:
+        topics_by_fault[finding._replace(topic="")].append(finding.topic)
+
+    for (_, setting, actual, wanted, harm), (first_topic, *other_topics) in topics_by_fault.items():
+        alter_command = (
+            f"kafka-configs.sh $CLUSTER --alter --entity-type topics --add-config {setting}={wanted} --entity-name"
+        )
         if setting == "replicas":
-            remedy = f"raise them to {wanted} with kafka-reassign-partitions.sh, or set {ENVIRONMENT}REPLICAS={found}"
-        elif others:
-            remedy = f"run `for topic in {join([first, *others])}; do {alter} $topic; done`"
+            remedy = f"raise them to {wanted} with kafka-reassign-partitions.sh, or set {ENVIRONMENT}REPLICAS={actual}"
+        elif other_topics:
+            remedy = f"run `for topic in {join([first_topic, *other_topics])}; do {alter_command} $topic; done`"
         else:
-            remedy = f"run `{alter} {quote(first)}`"
-        subject = f"topic {first} and {len(others)} more have" if others else f"topic {first} has"
-        yield f"{subject} {setting}={found}, which {harm}", remedy
+            remedy = f"run `{alter_command} {quote(first_topic)}`"
+        subject = (
+            f"topic {first_topic} and {len(other_topics)} more have" if other_topics else f"topic {first_topic} has"
+        )
+        yield f"{subject} {setting}={actual}, which {harm}", remedy

@@ -20,7 +20,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
 from quorum.agents.policy.suggested_levels import without_implausible_levels
 from quorum.agents.rollout.trials import panel_of
-from quorum.agents.state.accuracy import EQUAL_WEIGHT, vote_weights
+from quorum.agents.state.accuracy import EQUAL_WEIGHT, sum_ints, vote_weights
 from quorum.agents.state.consensus import OpenQuestion, earliest_deadline, takes_side, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -395,7 +395,7 @@ def _make_quorum(settings: ConsensusSettings, votes: Sequence[Vote]) -> bool:
     if len(votes) < min(2, votes_needed):
         return False
     # The votes must weigh more than `votes_needed` - 1/2 equal ones. Doubling both sides keeps that in integers.
-    total_weight = sum([vote.weight or 0 for vote in votes])
+    total_weight = sum_ints([vote.weight or 0 for vote in votes])
     return 2 * total_weight > (2 * votes_needed - 1) * EQUAL_WEIGHT
 
 
@@ -475,7 +475,7 @@ def _emit_agreed_action(
         instrument=question.instrument,
         question=question_id,
         action=action,
-        confidence=fsum(weighted_confidences) / sum(weights),
+        confidence=fsum(weighted_confidences) / sum_ints(weights),
         agree=len(winning_votes),
         of=len(question.votes),
         votes=_all_votes(question, missing_reason=NOT_NEEDED),

@@ -5,7 +5,7 @@ distribution (a generalization of Laplace's rule of succession). A confidence is
 stated. See docs/voting.md.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import prod
 
 import msgspec
@@ -16,6 +16,12 @@ BINS = 10
 """The number of bins of stated confidence, all of equal width. The last one includes 1."""
 EQUAL_WEIGHT = 1000
 """The weight of a vote if all votes weigh the same."""
+_INT_ZERO = 0
+
+
+def sum_ints(values: Iterable[int]) -> int:
+    """Return the sum of whole numbers. The desk has no bare `sum`, whose floats differ between Python versions."""
+    return sum(values, _INT_ZERO)
 
 
 def bin_of(confidence: float) -> int:
@@ -56,8 +62,8 @@ def vote_weights(models: Sequence[str], accuracies: Mapping[str, Accuracy], prio
     records = [accuracies.get(model, NO_OUTCOMES) for model in models]
 
     # A hit rate is (hits + prior / 2) / (outcomes + prior). Over a common denominator, the rates are exact integers.
-    numerators = [2 * sum(record.hits) + prior_outcomes for record in records]
-    denominators = [2 * (sum(record.outcomes) + prior_outcomes) for record in records]
+    numerators = [2 * sum_ints(record.hits) + prior_outcomes for record in records]
+    denominators = [2 * (sum_ints(record.outcomes) + prior_outcomes) for record in records]
     common_denominator = prod(denominators)
     scaled_hit_rates = [
         numerator * common_denominator // denominator
@@ -71,11 +77,11 @@ def vote_weights(models: Sequence[str], accuracies: Mapping[str, Accuracy], prio
 
 def _apportion(units: int, proportions: Sequence[int]) -> list[int]:
     """Divide whole `units` in the given proportions, by the largest remainder method. In a tie, the first one wins."""
-    total = sum(proportions)
+    total = sum_ints(proportions)
     allotted = [units * proportion // total for proportion in proportions]
     remainders = [units * proportion % total for proportion in proportions]
 
-    units_left = units - sum(allotted)
+    units_left = units - sum_ints(allotted)
     by_largest_remainder = sorted(range(len(proportions)), key=lambda index: -remainders[index])
     for index in by_largest_remainder[:units_left]:
         allotted[index] += 1

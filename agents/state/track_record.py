@@ -10,6 +10,7 @@ from math import fsum, sqrt
 import msgspec
 from msgspec import field
 
+from quorum.agents.state.accuracy import sum_ints
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Performance
 from quorum.series.exact import log
@@ -86,7 +87,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         question_weight = round_weight / len(results)
         scored_calls = [result for result in results if result.score]
         new_outcomes = question_weight * len(scored_calls)
-        hits_less_misses = question_weight * sum(call.score for call in scored_calls)
+        hits_less_misses = question_weight * sum_ints(call.score for call in scored_calls)
 
         self.outcomes += new_outcomes
         self.hits += (new_outcomes + hits_less_misses) / 2  # outcomes are hits plus misses, so the misses cancel
@@ -99,7 +100,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
     def compare_with_incumbent(self, results: Sequence[TrialOutcome], round_weight: float) -> None:
         """Update a trial model's lead over the model that it would replace with the results of one round."""
-        score_difference = sum(result.score - result.incumbent_score for result in results)
+        score_difference = sum_ints(result.score - result.incumbent_score for result in results)
         # A hit against a miss differs by 2 points, and counts as a lead of one outcome.
         lead_gained = round_weight * score_difference / (2 * len(results))
         self.lead_over_incumbent += lead_gained

@@ -6,7 +6,6 @@ stated. See docs/voting.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from math import prod
 
 import msgspec
 
@@ -64,7 +63,9 @@ def vote_weights(models: Sequence[str], accuracies: Mapping[str, Accuracy], prio
     # A hit rate is (hits + prior / 2) / (outcomes + prior). Over a common denominator, the rates are exact integers.
     numerators = [2 * sum_ints(record.hits) + prior_outcomes for record in records]
     denominators = [2 * (sum_ints(record.outcomes) + prior_outcomes) for record in records]
-    common_denominator = prod(denominators)
+    common_denominator = 1
+    for denominator in denominators:
+        common_denominator *= denominator
     scaled_hit_rates = [
         numerator * common_denominator // denominator
         for numerator, denominator in zip(numerators, denominators, strict=True)

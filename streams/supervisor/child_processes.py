@@ -1,6 +1,6 @@
-"""Runs parts of a worker in child processes, because the threads of one process share one core's time.
+"""Runs services of a worker in child processes, because the threads of one process share one core's time.
 
-A child is a part like any other: it is restarted if it fails, and its state is on the worker's pages. It leaves
+A child is a service like any other: it is restarted if it fails, and its state is on the worker's pages. It leaves
 signals to its parent, and exits as soon as the parent is gone. So from outside, a worker is one process.
 """
 
@@ -22,7 +22,7 @@ from quorum.runtime.child_process import ChildProcess, reply
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.supervisor.monitoring import logs, metrics
-from quorum.streams.supervisor.monitoring.health import Health, PartStatus
+from quorum.streams.supervisor.monitoring.health import Health, ServiceStatus
 from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, until_stopped
 from quorum.streams.supervisor.shutdown import SIGNALS
 from quorum.user_code.consent import Handover
@@ -52,8 +52,10 @@ class ChildJob(NamedTuple):
 
 
 class _Report(NamedTuple):
-    parts: dict[str, PartStatus]
-    reasons: dict[str, str]
+    """What a child sends its parent every `REPORT_S`: its health, the names of what has crashed, and its metrics."""
+
+    services: dict[str, ServiceStatus]
+    unready_reasons: dict[str, str]
     crashes: set[str]
     metrics: list[Metric]
 
@@ -66,40 +68,52 @@ class Child(WorkerService):
         self._job = job
         self._report = _Report({}, {}, set(), [])
         self._reported_s = -LATE_S
-        health.include(name, self._state)
+        health.include(name, self._reported_state)
 
     def turns(self) -> Turns:
         """Start the child process and relay its reports. Raises QuorumError if it ends by itself or hangs."""
         with self._started() as process:
-            with suppress(EOFError):
+            with suppress(EOFError):  # the child has ended
                 with until_stopped():
-                    silent_s = 0.0  # counted, because time also passes while both processes are suspended
-                    has_begun = False
-                    while silent_s < (HUNG_S if has_begun else START_S):
-                        yield 0
-                        silent_s += POLL_S
-                        if self._receive(process):
-                            silent_s = 0.0
-                            has_begun = True
-                    CRASHES.add(self._name)
-                    raise QuorumError(f"its process has not answered for {silent_s:.0f} s")
+                    yield from self._relay_reports(process)
+
+                # The worker is shutting down. Read on until the child closes its pipe; `shutdown` limits the time.
                 process.send("stop")
-                while True:  # until it closes the pipe; `shutdown` limits the time
+                while True:
                     self._receive(process)
-            code = process.wait()
-        if code not in (0, QuorumError.exit_code):
+            exit_code = process.wait()
+
+        # A child that could not start has said why. Any other failure is a crash.
+        if exit_code not in (0, QuorumError.exit_code):
             CRASHES.add(self._name)
-        if code:
-            raise QuorumError(f"its process has ended with {'signal' if code < 0 else 'exit code'} {abs(code)}")
+        if exit_code:
+            ending = "signal" if exit_code < 0 else "exit code"
+            raise QuorumError(f"its process has ended with {ending} {abs(exit_code)}")
+
+    def _relay_reports(self, process: ChildProcess) -> Turns:
+        """Receive the child's reports, one poll per turn. Raises QuorumError if it is silent for too long."""
+        # The silence is counted in polls and not by the clock, which also runs while both processes are suspended.
+        silent_s = 0.0
+        has_reported = False
+        while silent_s < (HUNG_S if has_reported else START_S):
+            yield 0
+            silent_s += POLL_S
+            if self._receive(process):
+                silent_s = 0.0
+                has_reported = True
+        CRASHES.add(self._name)
+        raise QuorumError(f"its process has not answered for {silent_s:.0f} s")
 
     @contextmanager
     def _started(self) -> Iterator[ChildProcess]:
-        # Terminals and systemd signal all processes. The child inherits this thread's mask, from its first moment.
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+        """Start the child process and send it its job. At the end, close it and forget its health and metrics."""
+        # Terminals and systemd signal all processes, but only the parent may react. The child inherits this thread's
+        # signal mask, so it ignores them from its first moment.
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         process = ChildProcess(
             self._name, _serve, environment=os.environ, shares_import_path=True, shares_terminal=True
         )
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
         log.info("process started", extra={"part": self._name, "pid": process.pid})
         try:
             process.send(Handover.of_this_process())
@@ -111,17 +125,20 @@ class Child(WorkerService):
             metrics.OF_CHILDREN.pop(self._name, None)
 
     def _receive(self, process: ChildProcess) -> bool:
-        """Take a report, and return whether there was one. Raises EOFError if the child has ended."""
-        if has_report := process.poll(POLL_S):
-            self._report = pickle.loads(process.receive(bytes))  # noqa: S301 - a part of this worker, with its keys
+        """Wait briefly for a report and apply it. Return whether one came. Raises EOFError if the child has ended."""
+        has_report = process.poll(POLL_S)
+        if has_report:
+            self._report = pickle.loads(process.receive(bytes))  # noqa: S301 - a service of this worker, with its keys
             self._reported_s = time.monotonic()
             metrics.OF_CHILDREN[self._name] = self._report.metrics
             CRASHES.update(self._report.crashes)
         return has_report
 
-    def _state(self) -> tuple[dict[str, PartStatus], dict[str, str]]:
-        is_late = time.monotonic() - self._reported_s >= LATE_S
-        return self._report.parts, {"process": "has not reported"} if is_late else self._report.reasons
+    def _reported_state(self) -> tuple[dict[str, ServiceStatus], dict[str, str]]:
+        """Return the child's services and the reasons why it is not ready. A silent child is not ready."""
+        if time.monotonic() - self._reported_s >= LATE_S:
+            return self._report.services, {"process": "has not reported"}
+        return self._report.services, self._report.unready_reasons
 
 
 def _serve(pipe: Connection) -> NoReturn:
@@ -130,34 +147,38 @@ def _serve(pipe: Connection) -> NoReturn:
     watch_threads()
     stopping = threading.Event()
     threads = Threads()
-    code = 0
+    exit_code = 0
+
+    # The parent first hands over what this process needs to run the user's code as it would, and then the job.
     pipe.recv().accept()
     job: ChildJob = pipe.recv()
     logs.configure(job.worker, secrets=job.secrets)
     health = Health(job.worker)
 
-    def listen(_: threading.Event) -> None:
+    def wait_for_stop(_: threading.Event) -> None:
         with suppress(EOFError, OSError):  # without a parent, this process is about to exit
             pipe.recv()
             stopping.set()
 
-    def report(ended: threading.Event) -> None:
+    def send_reports(ended: threading.Event) -> None:
         is_last = False
         while not is_last:
             is_last = ended.wait(REPORT_S)
-            state = _Report(*health.state(), set(CRASHES), list(metrics.REGISTRY.collect()) if job.has_metrics else [])
-            with suppress(OSError):  # likewise
-                reply(pipe, pickle.dumps(state))
+            services, unready_reasons = health.state()
+            current_metrics = list(metrics.REGISTRY.collect()) if job.has_metrics else []
+            report = _Report(services, unready_reasons, set(CRASHES), current_metrics)
+            with suppress(OSError):  # without a parent, this process is about to exit
+                reply(pipe, pickle.dumps(report))
 
-    threads.start("parent", listen)
-    threads.start("reports", report)
+    threads.start("parent", wait_for_stop)
+    threads.start("reports", send_reports)
     try:
         job.work(health, stopping)
     except QuorumError as error:
         log.error("process cannot start", extra={"error": str(error)})  # noqa: TRY400 - one sentence
-        code = QuorumError.exit_code
+        exit_code = QuorumError.exit_code
     except BaseException:
         log.critical("process has crashed", exc_info=True)
-        code = CRASHED
-    threads.stop("reports")
-    os._exit(code)
+        exit_code = CRASHED
+    threads.stop("reports")  # which sends a last one
+    os._exit(exit_code)

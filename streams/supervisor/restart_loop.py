@@ -1,6 +1,6 @@
-"""The worker loop. It runs each part of a worker until shutdown, and restarts a part that fails.
+"""The worker loop. It runs each service of a worker until shutdown, and restarts a service that fails.
 
-A part keeps nothing that it cannot read back from the log, so a restart is the same as a first start.
+A service keeps nothing that it cannot read back from the log, so a restart is the same as a first start.
 """
 
 import threading
@@ -19,7 +19,7 @@ from quorum.streams.supervisor.monitoring.health import Health
 
 Turns = Generator[float]
 Explain = Callable[[str, BaseException], str]
-"""Returns why the part of this name has ended with an error, or an empty string if it has crashed."""
+"""Returns why the service of this name has ended with an error, or an empty string if it has crashed."""
 log = getLogger("quorum.worker")
 
 
@@ -29,20 +29,21 @@ def tune_interpreter() -> None:
 
 
 class WorkerService(ABC):
-    """A component of a worker that runs in its own thread, such as a feed or one partition's sequencer."""
+    """A component of a worker that runs in a separate thread, such as a feed or one partition's sequencer."""
 
     @abstractmethod
     def turns(self) -> Turns:
         """Connect and recover, then work in short turns. Before each, yield the seconds to wait.
 
-        The generator is closed when the part has to stop, so it stops only between two turns.
+        The generator is closed when the service has to stop, so it stops only between two turns.
         """
 
     def run(self, stopping: threading.Event) -> None:
         """Work until `stopping` is set or the work is done. Raises what a turn raises."""
         with closing(self.turns()) as turns:
             for pause_s in turns:
-                if stopping.wait(pause_s) if pause_s else stopping.is_set():
+                is_stopping = stopping.wait(pause_s) if pause_s else stopping.is_set()
+                if is_stopping:
                     return
 
 
@@ -78,7 +79,7 @@ class Threads:
         self._end_s = end_s
         self.running: dict[str, tuple[threading.Thread, threading.Event]] = {}
         self.failures: dict[str, BaseException] = {}
-        """What has ended the parts of `run_once`, by name."""
+        """What has ended the services of `run_once`, by name."""
 
     def __enter__(self) -> Self:
         return self
@@ -93,44 +94,50 @@ class Threads:
         self.running[name] = thread, stop
         thread.start()
 
-    def run_once(self, name: str, part: WorkerService) -> None:
-        """Run a part in a new thread without restarts. Its error is stored in `failures` for the caller to raise."""
+    def run_once(self, name: str, service: WorkerService) -> None:
+        """Run a service in a new thread without restarts. Its error is stored in `failures` for the caller to raise."""
 
         def work(stop: threading.Event) -> None:
             try:
-                part.run(stop)
+                service.run(stop)
             except BaseException as error:  # noqa: BLE001 - the owner raises it
                 self.failures[name] = error
 
         self.start(name, work)
 
     def stop(self, *names: str, wait: bool = True) -> None:
-        """Stop threads, all at the same time."""
-        stopped = [self.running.pop(name) for name in names if name in self.running]
-        for _, stop in stopped:
+        """Tell the named threads to stop, all at once. With `wait`, wait for them for at most `end_s` in total."""
+        stopping_threads = [self.running.pop(name) for name in names if name in self.running]
+        for _, stop in stopping_threads:
             stop.set()
-        began = time.monotonic()
-        for thread, _ in stopped if wait else ():
-            thread.join(self._end_s and max(0.0, began + self._end_s - time.monotonic()))
+        if not wait:
+            return
+
+        began_s = time.monotonic()
+        for thread, _ in stopping_threads:
+            timeout_s = self._end_s and max(0.0, began_s + self._end_s - time.monotonic())
+            thread.join(timeout_s)
 
 
-def why_failed(_part: str, error: BaseException) -> str:
+def why_failed(_service: str, error: BaseException) -> str:
     """Return the message of an expected error (QuorumError or OSError), or an empty string for any other: a crash."""
-    return (str(error) or type(error).__name__) if isinstance(error, QuorumError | OSError) else ""
+    if isinstance(error, QuorumError | OSError):
+        return str(error) or type(error).__name__
+    return ""
 
 
 def supervise(
-    explain: Explain, health: Health, name: str, make: Callable[[], WorkerService], stopping: threading.Event
+    explain: Explain, health: Health, name: str, build_service: Callable[[], WorkerService], stopping: threading.Event
 ) -> None:
-    """Build a part with `make`, and run it until `stopping` is set. After a failure, wait and build a new one.
+    """Build a service, and run it until `stopping` is set. After a failure, wait and build a new one.
 
-    The part's state is reported to `health` under `name`. `explain` returns the message for an expected error.
+    The service's state is reported to `health` under `name`. `explain` returns the message for an expected error.
     """
 
     def work() -> None:
-        part = make()
+        service = build_service()
         health.running(name)
-        part.run(stopping)
+        service.run(stopping)
 
     health.starting(name)
     restart_on_failure(explain, health, name, work, stopping)
@@ -157,8 +164,10 @@ def restart_on_failure(
         except UnprotectedError:  # the result of a shutdown, which decides the exit code
             raise
         except only as error:
-            report = health.waiting if isinstance(error, OutageError) else health.restarting
-            if reason := explain(name, error):
+            # Somebody else's outage leaves the worker healthy, because a new process would fare no better.
+            report_failure = health.waiting if isinstance(error, OutageError) else health.restarting
+            reason = explain(name, error)
+            if reason:
                 log.warning("restarting after a failure", extra={"part": name, "error": reason})
             else:
                 reason = f"crashed with {type(error).__name__}"  # its text may quote a secret, which only the log hides
@@ -166,4 +175,5 @@ def restart_on_failure(
         else:
             return
         on_failure(reason)
-        stopping.wait(report(name, reason))
+        pause_s = report_failure(name, reason)
+        stopping.wait(pause_s)

@@ -1,4 +1,4 @@
-"""Graceful shutdown: the first SIGTERM or SIGINT stops the parts, the second exits immediately."""
+"""Graceful shutdown: the first SIGTERM or SIGINT stops the services, the second exits immediately."""
 
 import os
 import signal
@@ -15,7 +15,7 @@ from quorum.runtime.crashes import CRASHED
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0
-"""Seconds that the parts have to end after the first signal."""
+"""Seconds that the services have to end after the first signal."""
 WAKE_S = 0.5
 log = getLogger("quorum.shutdown")
 
@@ -42,24 +42,24 @@ def stop_on_signal() -> Iterator[threading.Event]:
     """
     stopping = _Stopping()
     ended = threading.Event()
-    signaled = False
+    was_signaled = False
 
     def on_signal(signum: int, frame: FrameType | None) -> None:
-        nonlocal signaled
+        nonlocal was_signaled
         del frame
-        if signaled:
+        if was_signaled:
             os._exit(128 + signum)
-        signaled = True
+        was_signaled = True
         # The handler interrupts the main thread, which may hold the lock of the event or the log. Use another thread.
-        threading.Thread(target=_announce, args=(stopping, ended, signum), daemon=True).start()
+        threading.Thread(target=_stop_within_deadline, args=(stopping, ended, signum), daemon=True).start()
 
-    previous_handlers = {each: signal.signal(each, on_signal) for each in SIGNALS}
+    previous_handlers = {signum: signal.signal(signum, on_signal) for signum in SIGNALS}
     try:
         yield stopping
     finally:
         ended.set()
-        for each, handler in previous_handlers.items():
-            signal.signal(each, handler)
+        for signum, handler in previous_handlers.items():
+            signal.signal(signum, handler)
 
 
 def end_process(reason: str) -> NoReturn:
@@ -75,12 +75,13 @@ def _stacks() -> dict[str, list[str]]:
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     stacks = {}
     for ident, frame in sys._current_frames().items():  # noqa: SLF001 - documented, despite its name
-        calls = [f"{each.f_code.co_qualname}:{line}" for each, line in traceback.walk_stack(frame)]
+        calls = [f"{caller.f_code.co_qualname}:{line}" for caller, line in traceback.walk_stack(frame)]
         stacks[f"{names.get(ident, 'native')} {ident}"] = calls
     return stacks
 
 
-def _announce(stopping: threading.Event, ended: threading.Event, signum: int) -> None:
+def _stop_within_deadline(stopping: threading.Event, ended: threading.Event, signum: int) -> None:
+    """Tell the services to stop, and end the process if they have not `ended` within `END_S`."""
     stopping.set()
     log.info("stopping; a second signal exits immediately", extra={"signal": signal.Signals(signum).name})
     if not ended.wait(END_S):

@@ -1,7 +1,7 @@
 """Logging to standard error: one JSON object per line, or plain lines on a terminal.
 
 An object contains `time`, `level`, `logger`, `message` and `worker`, then the fields of `extra` (`book`, `event`,
-`seq`, `partition`, ...), and `error` and `trace` if an exception was logged. Text from outside is escaped, so an entry
+`seq`, `partition`, ...), and `error` and `trace` if an exception was logged. Text from outside is escaped, so a record
 is always one line. Secrets that are passed to `configure` never appear, nor does a proxy's password.
 """
 
@@ -20,13 +20,13 @@ from quorum.display.output import printable
 CLIENT_LOG = logging.getLogger("librdkafka")
 """Logger for messages of the Kafka clients, which otherwise write to standard error directly."""
 HIDDEN = "***"
-OWN_LOGGER = "quorum"
+QUORUM_LOGGER = "quorum"
 EVERY_S = 10.0
 MAX_MESSAGES = 1_000
 """Maximum number of library messages remembered."""
 MIN_SECRET_CHARS = 4
 """Minimum length of a secret to hide. A shorter one would garble most lines, and is easy to guess anyway."""
-_KNOWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 """Attributes of a log record without `extra`."""
 _MIN_LEVELS = {
     "faust": logging.WARNING,
@@ -48,22 +48,24 @@ def configure(
     Each call replaces the previous setup.
     """
     out = stream or sys.stderr
-    _send(logging.StreamHandler(out), (PlainFormatter if out.isatty() else JsonFormatter)(worker, secrets), level)
+    formatter_class = PlainFormatter if out.isatty() else JsonFormatter
+    _install_handler(logging.StreamHandler(out), formatter_class(worker, secrets), level)
 
 
 def configure_command(*, secrets: Iterable[str] = (), stream: TextIO | None = None) -> None:
     """Send warnings and errors of an interactive command to standard error, one plain line each."""
-    _send(logging.StreamHandler(stream), PlainFormatter("", secrets), logging.WARNING)
+    _install_handler(logging.StreamHandler(stream), PlainFormatter("", secrets), logging.WARNING)
 
 
-def _send(handler: logging.Handler, formatter: logging.Formatter, level: int) -> None:
+def _install_handler(handler: logging.Handler, formatter: logging.Formatter, level: int) -> None:
+    """Make `handler` the only one of this process, with the filters and minimum levels for noisy libraries."""
     handler.setFormatter(formatter)
     handler.addFilter(_demote_fencing)
     handler.addFilter(Repeats())
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.captureWarnings(capture=True)
-    for name, at_least in _MIN_LEVELS.items():
-        logging.getLogger(name).setLevel(max(level, at_least))
+    for name, min_level in _MIN_LEVELS.items():
+        logging.getLogger(name).setLevel(max(level, min_level))
 
 
 def _demote_fencing(record: logging.LogRecord) -> bool:
@@ -80,30 +82,33 @@ class Repeats(logging.Filter):
     The next such line contains the number of suppressed ones as `repeated`. Loggers under `exempt` always pass.
     """
 
-    def __init__(self, exempt: str = OWN_LOGGER) -> None:
+    def __init__(self, exempt: str = QUORUM_LOGGER) -> None:
         super().__init__()
         self._exempt = exempt
-        self._last: dict[tuple[str, ...], float] = {}
+        self._last_logged_s: dict[tuple[str, ...], float] = {}
         self._suppressed: Counter[tuple[str, ...]] = Counter()
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether to write the line."""
         if record.name.partition(".")[0] == self._exempt:
             return True
+
+        # Messages count as the same if their template is. Those of the Kafka clients all share one template, whose
+        # first argument is the kind, such as FAIL.
         message_key: tuple[str, ...] = (record.name, str(record.msg))
         if record.name == CLIENT_LOG.name and isinstance(record.args, tuple):
-            message_key += (
-                str(record.args[0]),
-            )  # all share one template; its first argument is the kind, such as FAIL
-        if record.created - self._last.get(message_key, 0.0) < EVERY_S:
+            message_key += (str(record.args[0]),)
+        if record.created - self._last_logged_s.get(message_key, 0.0) < EVERY_S:
             self._suppressed[message_key] += 1
             return False
-        if len(self._last) >= MAX_MESSAGES:
-            self._last.clear()
+
+        # A library that puts values into its templates would otherwise fill the memory.
+        if len(self._last_logged_s) >= MAX_MESSAGES:
+            self._last_logged_s.clear()
             self._suppressed.clear()
-        self._last[message_key] = record.created
-        if repeated := self._suppressed.pop(message_key, 0):
-            record.repeated = repeated
+        self._last_logged_s[message_key] = record.created
+        if suppressed_count := self._suppressed.pop(message_key, 0):
+            record.repeated = suppressed_count
         return True
 
 
@@ -113,9 +118,9 @@ class _Formatter(logging.Formatter):
         super().__init__()
         self._worker = worker
         long_secrets = {secret for secret in (*secrets, *proxy_passwords()) if len(secret) >= MIN_SECRET_CHARS}
-        self._secrets = sorted(
-            long_secrets | {json.dumps(secret)[1:-1] for secret in long_secrets}, key=len, reverse=True
-        )
+        escaped_secrets = {json.dumps(secret)[1:-1] for secret in long_secrets}  # as they would stand in JSON
+        # The longest go first, so that no secret is left half visible because it contains another.
+        self._secrets = sorted(long_secrets | escaped_secrets, key=len, reverse=True)
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line for a record, with secrets hidden."""
@@ -140,9 +145,10 @@ class JsonFormatter(_Formatter):
             "worker": self._worker,
         }
         fields |= {name: value for name, value in extra_fields(record).items() if name not in fields}
-        if record.exc_info and record.exc_info[0] is not None:
-            fields["error"] = f"{record.exc_info[0].__name__}: {record.exc_info[1]}"
-            fields["trace"] = "".join(traceback.format_exception(*record.exc_info))
+        error_class, error, trace = record.exc_info or (None, None, None)
+        if error_class is not None:
+            fields["error"] = f"{error_class.__name__}: {error}"
+            fields["trace"] = "".join(traceback.format_exception(error_class, error, trace))
         return json.dumps(fields, default=str)
 
 
@@ -150,12 +156,13 @@ class PlainFormatter(_Formatter):
     """Formats a record for people: time, level, logger, message, then the extra fields as `name=value`."""
 
     def _line(self, record: logging.LogRecord) -> str:
-        extra = "".join(f" {name}={_shown(value)}" for name, value in extra_fields(record).items())
+        extra = "".join(f" {name}={_field_text(value)}" for name, value in extra_fields(record).items())
         at = _time(record).strftime("%H:%M:%S")
         line = f"{at} {record.levelname:<8} {record.name}: {printable(record.getMessage())}{extra}"
-        if record.exc_info and record.exc_info[0] is not None:
-            lines = "".join(traceback.format_exception(*record.exc_info)).splitlines()
-            line += "".join(f"\n    {printable(each)}" for each in lines)
+        error_class, error, trace = record.exc_info or (None, None, None)
+        if error_class is not None:
+            lines = "".join(traceback.format_exception(error_class, error, trace)).splitlines()
+            line += "".join(f"\n    {printable(trace_line)}" for trace_line in lines)
         return line
 
 
@@ -165,8 +172,12 @@ def _time(record: logging.LogRecord) -> datetime:
 
 def extra_fields(record: logging.LogRecord) -> Mapping[str, object]:
     """Return what the caller passed as `extra`, without the private attributes that Ray adds to every record."""
-    return {name: value for name, value in vars(record).items() if name not in _KNOWN and not name.startswith("_")}
+    return {
+        name: value
+        for name, value in vars(record).items()
+        if name not in _STANDARD_ATTRIBUTES and not name.startswith("_")
+    }
 
 
-def _shown(value: object) -> str:
+def _field_text(value: object) -> str:
     return str(value) if isinstance(value, int | float) else json.dumps(str(value))

@@ -38,7 +38,7 @@ Total = partial(prometheus.Counter, registry=REGISTRY)
 Gauge = partial(prometheus.Gauge, registry=REGISTRY)
 Histogram = partial(prometheus.Histogram, registry=REGISTRY)
 FAST_S = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 30, 60)
-"""Histogram buckets for latencies of our own code, in seconds."""
+"""Histogram buckets for latencies of Quorum's code, in seconds."""
 SLOW_S = (0.05, 0.1, 0.25, 0.5, 1, 2, 3, 5, 8, 13, 20, 30, 60, 120)
 """Histogram buckets for latencies of models, in seconds."""
 
@@ -115,7 +115,9 @@ class AllProcesses:
         """Return each metric once, with the series of all processes."""
         merged = {metric.name: metric for metric in REGISTRY.collect()}
         for process, reported in OF_CHILDREN.copy().items():
-            for metric in (each for each in reported if each.name in merged):
+            for metric in reported:
+                if metric.name not in merged:
+                    continue
                 for sample in metric.samples:
                     merged[metric.name].add_sample(sample.name, sample.labels | {"process": process}, sample.value)
         return merged.values()
@@ -144,14 +146,15 @@ class SequencerMeter:
         """Count a record that no book reads."""
         UNREAD.labels(topic).inc()
 
-    def wrote(self, seqs: Mapping[str, int], letters: Sequence[RecordRefused]) -> None:
+    def wrote(self, seqs: Mapping[str, int], dead_letters: Sequence[RecordRefused]) -> None:
         """Count a written transaction, given each book's last journal record and the dead letters."""
         for book, seq in seqs.items():
             if seq > self._seqs.get(book, 0):
                 ENTRIES.labels(book).inc(seq - self._seqs.get(book, 0))
                 self._seqs[book] = seq
-        for letter in letters:
-            REFUSED.labels(letter.position.partition("/")[0], reason_class(letter.reason)).inc()
+        for dead_letter in dead_letters:
+            topic, _, _ = dead_letter.position.partition("/")
+            REFUSED.labels(topic, reason_class(dead_letter.reason)).inc()
 
     def lags(self, lags: Iterable[tuple[str, int, int]]) -> None:
         """Update the lag of input partitions, each given as topic, partition and number of offsets."""
@@ -163,7 +166,7 @@ class SequencerMeter:
         remove_series(SEQUENCER_LAG, {self._partition})
 
 
-class ShownBook(Protocol):
+class BookInGauges(Protocol):
     """The attributes of a running book that its Prometheus gauges are set from."""
 
     name: str
@@ -181,7 +184,7 @@ class BookGauges(NamedTuple):
     stops: Mapping[tuple[str, str], float]
 
 
-_STANDINGS: dict[str, BookGauges] = {}
+_SHOWN_GAUGES: dict[str, BookGauges] = {}
 """What the gauges show of each book. It seldom changes, and comparing is cheaper than setting them."""
 
 
@@ -191,36 +194,39 @@ class DeskMeter:
     def __init__(self, partition: int) -> None:
         """`partition` is the number of the journal partition."""
         self._partition = str(partition)
-        self._counts: Counter[tuple[prometheus.Counter, str, tuple[str, ...]]] = Counter()
-        self._orders: list[tuple[str, int]] = []
+        self._unsent_counts: Counter[tuple[prometheus.Counter, str, tuple[str, ...]]] = Counter()
+        self._unsent_orders: list[tuple[str, int]] = []
 
     def processed(self, book: str, seq: int, now: int, emitted: Sequence[Event]) -> None:
-        """Remember the events that a book emitted for entries up to `seq`, observed at `now`, in ns."""
+        """Update the gauges for the events that a book has emitted for its journal records up to `seq`.
+
+        `now` is the time of that record, in ns. The counters wait until `sent` confirms that the events are delivered.
+        """
         DESK_SEQ.labels(book).set(seq)
         DESK_TIME.labels(book).set(now / NS_PER_S)
         for event in emitted:
             kind = type(event)
             for counter, labels in _counters_of(event):
-                self._counts[counter, book, labels] += 1
+                self._unsent_counts[counter, book, labels] += 1
             if kind is OrderRequested:
-                self._orders.append((book, event.observed_at))
-            show = _SHOWN.get(kind)
-            if show is not None:
-                show(event)
+                self._unsent_orders.append((book, event.observed_at))
+            update_gauge = _GAUGE_UPDATES.get(kind)
+            if update_gauge is not None:
+                update_gauge(event)
 
     def sent(self, now: int) -> None:
         """Count the remembered events. At `now`, in ns, all of them have been delivered."""
-        for (counter, book, labels), count in self._counts.items():
+        for (counter, book, labels), count in self._unsent_counts.items():
             counter.labels(book, *labels).inc(count)
-        for book, observed_at in self._orders:
+        for book, observed_at in self._unsent_orders:
             TICK_TO_ORDER.labels(book).observe(max(0, now - observed_at) / NS_PER_S)
         self._clear()
 
-    def caught_up(self, hosts: Iterable[ShownBook]) -> None:
+    def caught_up(self, runners: Iterable[BookInGauges]) -> None:
         """Start from recovered books: show their state, and do not count the events that they sent again."""
         self._clear()
-        for host in hosts:
-            show_book(host)
+        for runner in runners:
+            show_book(runner)
 
     def lag(self, offsets: int) -> None:
         """Set the number of journal offsets that are not processed yet."""
@@ -232,12 +238,12 @@ class DeskMeter:
         for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, PRICE_TIME, STALE, OPENS, POSITION, BREAKER, STATE, STOP):
             remove_series(gauge, names)
         for name in names:
-            _STANDINGS.pop(name, None)
+            _SHOWN_GAUGES.pop(name, None)
         remove_series(DESK_LAG, {self._partition})
 
     def _clear(self) -> None:
-        self._counts.clear()
-        self._orders.clear()
+        self._unsent_counts.clear()
+        self._unsent_orders.clear()
 
 
 def _counters_of(event: Event) -> Iterator[tuple[prometheus.Counter, tuple[str, ...]]]:  # noqa: C901 - a table
@@ -275,7 +281,7 @@ class FeedMeter:
     def __init__(self, feed: str, streams: Sequence[tuple[type[Event], str]]) -> None:
         """`streams` are the types and keys whose staleness is shown."""
         self._feed = feed
-        self._last: dict[tuple[type[Event], str], int | None] = dict.fromkeys(streams)
+        self._last_event_at: dict[tuple[type[Event], str], int | None] = dict.fromkeys(streams)
         FEED_FAILURES.labels(feed)
         FEED_REFUSED.labels(feed)
 
@@ -284,12 +290,12 @@ class FeedMeter:
         kind = type(event)
         FED.labels(self._feed, kind.__name__).inc()
         FEED_LAG.labels(self._feed, kind.__name__).set((event.observed_at - event.occurred_at) / NS_PER_S)
-        if (kind, event.key) in self._last:
-            self._last[kind, event.key] = event.observed_at
+        if (kind, event.key) in self._last_event_at:
+            self._last_event_at[kind, event.key] = event.observed_at
 
-    def skipped(self, why: str) -> None:
-        """Count an event that was skipped on purpose. `why` is one of our own words, never text from outside."""
-        FEED_SKIPPED.labels(self._feed, why).inc()
+    def skipped(self, reason: str) -> None:
+        """Count an event that was skipped on purpose. `reason` is a fixed word, never text from outside."""
+        FEED_SKIPPED.labels(self._feed, reason).inc()
 
     def refused(self) -> None:
         """Count a message that cannot be read."""
@@ -301,9 +307,9 @@ class FeedMeter:
 
     def update_staleness(self, now: int) -> None:
         """Update the staleness of the streams at `now`, in ns. A stream without events yet has none."""
-        for (kind, key), last in self._last.items():
-            if last is not None:
-                FEED_STALENESS.labels(self._feed, kind.__name__, key).set(max(0, now - last) / NS_PER_S)
+        for (kind, key), last_event_at in self._last_event_at.items():
+            if last_event_at is not None:
+                FEED_STALENESS.labels(self._feed, kind.__name__, key).set(max(0, now - last_event_at) / NS_PER_S)
 
     def forget(self) -> None:
         """Remove the gauges of a feed that has left this worker."""
@@ -313,47 +319,54 @@ class FeedMeter:
 
 def show_value(progress: JournalProcessed) -> None:
     """Set a book's gauges for equity, price time, stale prices and next market open from its desk's progress report."""
-    if value := progress.valuation:
-        EQUITY.labels(progress.book).set(float(value.equity))
-        PRICE_TIME.labels(progress.book).set(value.priced_at / NS_PER_S)
-        STALE.labels(progress.book).set(value.stale_count)
-        OPENS.labels(progress.book).set(value.opens_at / NS_PER_S)
+    valuation = progress.valuation
+    if valuation:
+        EQUITY.labels(progress.book).set(float(valuation.equity))
+        PRICE_TIME.labels(progress.book).set(valuation.priced_at / NS_PER_S)
+        STALE.labels(progress.book).set(valuation.stale_count)
+        OPENS.labels(progress.book).set(valuation.opens_at / NS_PER_S)
 
 
-def show_standing(book: str, standing: BookGauges) -> None:
+def show_standing(book: str, gauges: BookGauges) -> None:
     """Set the gauges of a book's state and stops, and remove the series that no longer apply."""
-    before = _STANDINGS.get(book)
-    if standing == before:
+    previous = _SHOWN_GAUGES.get(book)
+    if gauges == previous:
         return
-    if before and before.money != standing.money:
+
+    # There is one series per state, of which one is 1. The kind of money is a label, so a change replaces them all.
+    if previous and previous.money != gauges.money:
         remove_series(STATE, {book})
     for state in get_args(State):
-        STATE.labels(book, state, standing.money).set(state == standing.state)
-    for labels, price in standing.stops.items():
-        STOP.labels(book, *labels).set(price)
-    for labels in before.stops.keys() - standing.stops.keys() if before else ():
-        STOP.remove(book, *labels)
-    _STANDINGS[book] = standing
+        STATE.labels(book, state, gauges.money).set(state == gauges.state)
+
+    for (instrument, kept_at), price in gauges.stops.items():
+        STOP.labels(book, instrument, kept_at).set(price)
+    if previous:
+        for instrument, kept_at in previous.stops.keys() - gauges.stops.keys():
+            STOP.remove(book, instrument, kept_at)
+    _SHOWN_GAUGES[book] = gauges
 
 
-def show_book(host: ShownBook) -> None:
+def show_book(runner: BookInGauges) -> None:
     """Set a book's gauges from its state, so that a restart hides no open breaker and no position."""
-    DESK_SEQ.labels(host.name).set(host.seq)
-    DESK_TIME.labels(host.name).set(host.now / NS_PER_S)
-    STOPPED.labels(host.name).set(host.failure is not None)
-    desk = host.running.desk
+    DESK_SEQ.labels(runner.name).set(runner.seq)
+    DESK_TIME.labels(runner.name).set(runner.now / NS_PER_S)
+    STOPPED.labels(runner.name).set(runner.failure is not None)
+    desk = runner.running.desk
     if desk is None:
         return
     book = desk.book
     for gauge in (BREAKER, POSITION):
         remove_series(gauge, {book.name})
-    for key, constraints in [
-        (book.name, desk.breakers.restrictions),
-        *((x.name, x.restrictions) for x in desk.instrument_list),
-    ]:
-        for rule, constraint in constraints.items():
-            if constraint.source == "breaker":
-                BREAKER.labels(book.name, key, rule).set(constraint.response != "alert")
+
+    # A breaker covers the book or one instrument. One that only alerts blocks nothing, and shows as 0.
+    restrictions_by_key = [(book.name, desk.breakers.restrictions)]
+    restrictions_by_key += [(instrument.name, instrument.restrictions) for instrument in desk.instrument_list]
+    for key, restrictions in restrictions_by_key:
+        for rule, restriction in restrictions.items():
+            if restriction.source == "breaker":
+                BREAKER.labels(book.name, key, rule).set(restriction.response != "alert")
+
     for instrument in desk.instrument_list:
         POSITION.labels(book.name, instrument.name).set(float(instrument.position.quantity))
 
@@ -381,7 +394,7 @@ def executed(events: Iterable[Event]) -> None:
         EXECUTION.labels(book, kind).inc(count)
 
 
-_SHOWN: dict[type[Event], Callable[[Any], None]] = {
+_GAUGE_UPDATES: dict[type[Event], Callable[[Any], None]] = {
     PositionChanged: lambda event: POSITION.labels(event.book, event.instrument).set(float(event.quantity)),
     BreakerTripped: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(event.response != "alert"),
     BreakerReset: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(0),
@@ -394,6 +407,6 @@ def remove_series(gauge: prometheus.Gauge, first_labels: Container[str]) -> None
     """Remove the series whose first label is in `first_labels`."""
     for metric in gauge.collect():
         for sample in metric.samples:
-            values = list(sample.labels.values())
-            if values[0] in first_labels:
-                gauge.remove(*values)
+            first_label, *other_labels = sample.labels.values()
+            if first_label in first_labels:
+                gauge.remove(first_label, *other_labels)

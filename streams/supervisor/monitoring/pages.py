@@ -1,8 +1,8 @@
 """The worker's health pages: `/metrics` for Prometheus, `/healthz` and `/readyz` for a supervisor.
 
-The server has its own thread and event loop, so it answers even if a part hangs. It is read-only, shows no settings or
-secrets, and by default listens only on this machine. It answers only requests that address it by IP address or by a
-known name.
+The server has a separate thread and event loop, so it answers even if a service hangs. It is read-only, shows no
+settings or secrets, and by default listens only on this machine. It answers only requests that address it by IP
+address or by a known name.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from functools import partial
+from http import HTTPStatus
 from ipaddress import ip_address
 from logging import getLogger
 from urllib.parse import urlsplit
@@ -41,16 +42,19 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
     if port == 0:
         yield
         return
-    names = {"localhost", host.lower(), *os.environ.get(NAMES_ENV, "").lower().replace(" ", "").split(",")} - {""}
 
-    async def page(make: Callable[[], web.Response], request: web.BaseRequest) -> web.Response:
-        is_allowed = is_allowed_host(request.headers.get("Host", ""), names)
-        return make() if is_allowed else web.Response(status=421, text=_UNKNOWN_HOST)
+    extra_names = os.environ.get(NAMES_ENV, "").lower().replace(" ", "").split(",")
+    allowed_names = {"localhost", host.lower(), *extra_names} - {""}
+
+    async def page(build_response: Callable[[], web.Response], request: web.BaseRequest) -> web.Response:
+        if not is_allowed_host(request.headers.get("Host", ""), allowed_names):
+            return web.Response(status=HTTPStatus.MISDIRECTED_REQUEST, text=_UNKNOWN_HOST)
+        return build_response()
 
     pages = {
-        "/metrics": partial(page, _metrics),
-        "/healthz": partial(page, lambda: _answer(*health.healthz())),
-        "/readyz": partial(page, lambda: _answer(*health.readyz())),
+        "/metrics": partial(page, _metrics_response),
+        "/healthz": partial(page, lambda: _health_response(*health.healthz())),
+        "/readyz": partial(page, lambda: _health_response(*health.readyz())),
     }
     with ExitStack() as stack:
         try:
@@ -65,17 +69,17 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
 
 @contextmanager
 def _serving_thread(host: str, port: int, pages: Mapping[str, Page]) -> Iterator[None]:
-    """Serve pages from their own thread and event loop until the block ends. Raises OSError if the port is taken."""
+    """Serve pages from a separate thread and event loop until the block ends. Raises OSError if the port is taken."""
     loop = asyncio.new_event_loop()
-    opened = AsyncExitStack()
+    open_server = AsyncExitStack()
     thread = threading.Thread(target=loop.run_forever, name="health", daemon=True)
     thread.start()
     try:
         server = serving(host, port, ("GET", "HEAD"), pages, getLogger("aiohttp.health").warning)
-        asyncio.run_coroutine_threadsafe(opened.enter_async_context(server), loop).result(START_S)
+        asyncio.run_coroutine_threadsafe(open_server.enter_async_context(server), loop).result(START_S)
         yield
     finally:
-        asyncio.run_coroutine_threadsafe(opened.aclose(), loop).result(START_S)
+        asyncio.run_coroutine_threadsafe(open_server.aclose(), loop).result(START_S)
         loop.call_soon_threadsafe(loop.stop)
         thread.join(START_S)
         loop.close()
@@ -98,9 +102,9 @@ def is_allowed_host(host: str, names: Collection[str]) -> bool:
     return True
 
 
-def _metrics() -> web.Response:
+def _metrics_response() -> web.Response:
     return web.Response(body=generate_latest(metrics.AllProcesses()), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
-def _answer(good: bool, page: dict[str, object]) -> web.Response:  # noqa: FBT001 - private
-    return web.Response(body=msgspec.json.encode(page), status=200 if good else 503, content_type="application/json")
+def _health_response(is_good: bool, page: dict[str, object]) -> web.Response:  # noqa: FBT001 - private
+    return web.Response(body=msgspec.json.encode(page), status=200 if is_good else 503, content_type="application/json")

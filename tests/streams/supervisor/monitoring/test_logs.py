@@ -177,7 +177,7 @@ def test_bounds_the_memory_for_repeated_messages() -> None:
     filtering = Repeats()
     for number in range(3 * MAX_MESSAGES):
         assert filtered(filtering, "aiokafka", 0.0, f"sentence {number}")
-    assert len(filtering._last) <= MAX_MESSAGES
+    assert len(filtering._last_logged_s) <= MAX_MESSAGES
 
 
 def test_escapes_only_unprintable_characters() -> None:

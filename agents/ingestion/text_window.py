@@ -1,11 +1,14 @@
-"""Stores the recent news and tweets that passed the filters: their sentiment scores, and their text for prompts."""
+"""Stores the recent news items and tweets: their sentiment for the average, and their wording for prompts.
+
+A text's `key` is the subject that it is filed under. A *story* is an article with the later ones that retell it.
+"""
 
 from collections import Counter
 from collections.abc import Collection
 from math import fsum
 
 from quorum.agents.desk import Desk
-from quorum.agents.state.ingestion import Bookmark, ComparedText, QuotableText, Tone
+from quorum.agents.state.ingestion import Bookmark, ComparedText, QuotableText, Texts, TextSentiment
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.headlines import features_of, may_differ
 from quorum.agents.text.similarity import are_similar
@@ -15,197 +18,238 @@ from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.texts import NewsPublished
 
 MAX_TEXTS = 512
+"""Maximum number of texts in the average sentiment, and of those that a book with few instruments keeps for prompts."""
 TEXTS_PER_INSTRUMENT = 32
 MAX_QUOTABLE_TEXTS = 4_096
-"""A book with many instruments keeps the wording of more than `MAX_TEXTS`."""
+"""A book with many instruments keeps `TEXTS_PER_INSTRUMENT` for each of them, up to this many in all."""
 SAME_STORY_PCT = 75
 """Similarity in meaning from which two headlines tell one story, unless they differ in stance, names or numbers."""
-STORIES_COMPARED = 64
-FILING_LENGTHS = 5
+MAX_STORIES_COMPARED = 64
+FILING_LENGTH_FACTOR = 5
 """A filing may be this many times as long as another text, because its figures fill several paragraphs."""
-MOST_COPIES = 32
+MAX_COPYING_SOURCES = 32
 MIN_SHOWN_DELAY_S = 3_600
 """A shorter delay is left out of a text's age, so that a replay finds the answers of a live book."""
 
 
-def _named(desk: Desk) -> dict[str, dict[str, int]]:
+def _instruments_by_text_key(desk: Desk) -> dict[str, dict[str, int]]:
     return by_text_key(desk.instrument_ids)
 
 
-def _clocks(desk: Desk) -> list[Clock]:
-    return [*dict.fromkeys(each.clock for each in desk.instrument_list)]
+def _distinct_clocks(desk: Desk) -> list[Clock]:
+    return [*dict.fromkeys(instrument.clock for instrument in desk.instrument_list)]
 
 
 def instruments_concerned(desk: Desk, key: str) -> Collection[str]:
-    """Return the instruments that a news item is about, by the id or base symbol in its key; all, if it names none of
-    them.
-    """
-    return desk.derived(_named).get(key) or desk.instruments
+    """Return the instruments whose id or base symbol a text's key names, or all instruments if it names none."""
+    return desk.derived(_instruments_by_text_key).get(key) or desk.instruments
 
 
 def is_about_other_subject(desk: Desk, key: str) -> bool:
-    """Return whether a news item is about something other than the book's instruments or the market as a whole."""
-    return key != MARKET and key not in desk.derived(_named)
+    """Return whether a text's key names something other than the book's instruments or the market as a whole."""
+    return key != MARKET and key not in desk.derived(_instruments_by_text_key)
 
 
 def retention_min(desk: Desk) -> int:
-    """Return how long a news item is kept for the models to read, in trading minutes.
-
-    This allows for one missed question.
-    """
+    """Return for how many trading minutes a text is kept for the voters to read."""
+    # Two intervals allow for one missed question.
     return max(desk.book.text.window_min, 2 * desk.book.analysts.every_min)
 
 
-def _is_too_old(desk: Desk, observed_at: int, minutes: int) -> bool:
-    window = minutes * NS_PER_MIN
-    return all(clock.age(observed_at, desk.now) > window for clock in desk.derived(_clocks))
+def _is_older_than(desk: Desk, observed_at: int, trading_minutes: int) -> bool:
+    """Return whether more than this much trading time has passed since `observed_at` in all of the book's markets."""
+    max_age_ns = trading_minutes * NS_PER_MIN
+    return all(clock.age(observed_at, desk.now) > max_age_ns for clock in desk.derived(_distinct_clocks))
 
 
 def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
-    """Store the wording of a news item or a tweet, so that prompts can quote it once it has passed the filters."""
-    texts = desk.texts.quoted
-    # Old texts go first. If there is still no room, so does the oldest about the subject that has the most.
-    while texts and _is_too_old(desk, texts[0].observed_at, retention_min(desk)):
-        texts.pop(0)
+    """Store the wording of a news item or a tweet, so that prompts can quote it once it is vetted."""
+    _make_room_for_text(desk)
 
-    room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.instrument_list)), MAX_QUOTABLE_TEXTS)
-    if len(texts) >= room:  # a flood about one symbol must not displace the news of another
-        [(busiest, _)] = Counter(each.key for each in texts).most_common(1)
-        places = (n for n, each in enumerate(texts) if each.key == busiest and not each.is_filing)
-        del texts[next(places, 0)]
+    title = event.title if isinstance(event, NewsPublished) else ""
+    quotable = QuotableText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text="")
+    quotable.title_chars = len(cleaned(title))
 
     # Some feeds repeat the title as the body. It is then quoted once.
-    title = event.title if isinstance(event, NewsPublished) else ""
-    repeats_title = text == f"{title}. {title}"
-    seen = QuotableText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text="")
-    seen.title_chars = len(cleaned(title))
-    most_chars = desk.book.text.max_chars * (FILING_LENGTHS if seen.is_filing else 1)
-    seen.text = cleaned(title if repeats_title else text)[:most_chars]
+    wording = title if text == f"{title}. {title}" else text
+    max_chars = desk.book.text.max_chars * (FILING_LENGTH_FACTOR if quotable.is_filing else 1)
+    quotable.text = cleaned(wording)[:max_chars]
 
-    # Only a person's request is told a short delay.
+    # A short delay would make a live book's prompts differ from a replay's, which then would not find their answers.
+    # It is kept only for questions that a person requests.
     delay_s = max(event.observed_at - event.occurred_at, 0) // NS_PER_S
-    seen.delay_s = delay_s if delay_s > MIN_SHOWN_DELAY_S or desk.book.analysts.when == "request" else 0
-    _mark_unread(desk, seen)
-    texts.append(seen)
+    if delay_s > MIN_SHOWN_DELAY_S or desk.book.analysts.when == "request":
+        quotable.delay_s = delay_s
+
+    _mark_unread(desk, quotable)
+    desk.texts.quoted.append(quotable)
 
 
-def count_copy(desk: Desk, article: NewsPublished) -> None:
-    """Note the source of a discarded duplicate. The more sources carry a story, the earlier a question shows it."""
-    headline = cleaned(article.title).casefold()
-    source = cleaned(article.source)
-    for seen in reversed(desk.texts.quoted):
-        if seen.key == article.key and seen.headline.casefold() == headline:
-            if source not in seen.copied_by and len(seen.copied_by) < MOST_COPIES:
-                seen.copied_by = (*seen.copied_by, source)
+def _make_room_for_text(desk: Desk) -> None:
+    """Drop the texts that are too old for prompts to quote, and one more if their list is still full."""
+    texts = desk.texts.quoted  # oldest first
+    while texts and _is_older_than(desk, texts[0].observed_at, retention_min(desk)):
+        texts.pop(0)
+
+    capacity = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.instrument_list)), MAX_QUOTABLE_TEXTS)
+    if len(texts) < capacity:
+        return
+
+    # A flood about one subject must not displace the news of another, so the busiest subject loses its oldest text.
+    # A company's filings are spared. If that subject has nothing else, the oldest text of all goes.
+    [(busiest_key, _)] = Counter(text.key for text in texts).most_common(1)
+    droppable_indexes = (index for index, text in enumerate(texts) if text.key == busiest_key and not text.is_filing)
+    del texts[next(droppable_indexes, 0)]
+
+
+def add_copying_source(texts: Texts, duplicate: NewsPublished) -> None:
+    """Add the source of a discarded duplicate to its original. Prompts rank a story by how many sources carry it."""
+    headline = cleaned(duplicate.title).casefold()
+    source = cleaned(duplicate.source)
+    for original in reversed(texts.quoted):
+        if original.key == duplicate.key and original.headline.casefold() == headline:
+            if source not in original.copied_by and len(original.copied_by) < MAX_COPYING_SOURCES:
+                original.copied_by = (*original.copied_by, source)
             return
 
 
-def _mark_unread(desk: Desk, seen: QuotableText) -> None:
-    """Make a text new to the next question about each instrument, which must then show it or count it."""
-    for name in instruments_concerned(desk, seen.key):
-        bookmark = desk.texts.bookmarks.setdefault(name, Bookmark())
-        # A text that had to wait is marked twice. It counts again only if a question has come in between.
-        if seen.number <= bookmark.number:
+def _mark_unread(desk: Desk, text: QuotableText) -> None:
+    """Give a text the next serial number, and count it as unread for the instruments that it concerns.
+
+    An instrument's bookmark has the number of the last text before its last question, so a higher number is unread.
+    """
+    texts = desk.texts
+    for name in instruments_concerned(desk, text.key):
+        bookmark = texts.bookmarks.setdefault(name, Bookmark())
+        # A new text has number 0. A flagged text comes here again when it is vetted, and must not be counted twice.
+        is_counted_already = text.number > bookmark.number
+        if not is_counted_already:
             bookmark.unread += 1
 
-    desk.texts.numbered += 1
-    seen.number = desk.texts.numbered
+    texts.last_number += 1
+    text.number = texts.last_number
 
 
 def mark_read(desk: Desk, instrument: str) -> None:
-    """Mark all news so far about an instrument as seen by the models, so that the next prompt can tell which is new."""
-    desk.texts.bookmarks[instrument] = Bookmark(desk.texts.numbered)
+    """Mark all texts so far about an instrument as read by the voters, so that the next prompt can say what is new."""
+    desk.texts.bookmarks[instrument] = Bookmark(desk.texts.last_number)
 
 
 def include(desk: Desk, event: NewsVetted) -> None:
-    """Add a news item or a tweet that passed the filters to the sentiment average, and allow prompts to quote it."""
-    tones = desk.texts.tones
-    weight = desk.book.text.source_weights.get(event.source.casefold(), 1.0)
-    tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
-    while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
-        tones.pop(0)
+    """Add a vetted text to the average sentiment, and allow prompts to quote it."""
+    settings = desk.book.text
+    sentiments = desk.texts.tones  # oldest first
+    source_weight = settings.source_weights.get(event.source.casefold(), 1.0)
+    sentiments.append(TextSentiment(event.observed_at, event.key, event.sentiment, source_weight))
+    while sentiments and (
+        _is_older_than(desk, sentiments[0].observed_at, settings.window_min) or len(sentiments) > MAX_TEXTS
+    ):
+        sentiments.pop(0)
 
-    # `event.text` is the id of a text that has waited. For any other text, `event.cause` is.
-    for seen in reversed(desk.texts.quoted):
-        if seen.id == (event.text or event.cause):
-            if event.text:  # it has waited
-                _mark_unread(desk, seen)
-            seen.story = _story_of(desk, seen)  # while it is not vetted, so that it is not compared with itself
-            seen.vetted = True
-            seen.sentiment = event.sentiment
+    # A text that was vetted at once is itself the event's cause. One that had to wait is named in `event.text`.
+    has_waited = bool(event.text)
+    text_id = event.text if has_waited else event.cause
+    for text in reversed(desk.texts.quoted):
+        if text.id == text_id:
+            if has_waited:  # no question has shown it yet, however old it is
+                _mark_unread(desk, text)
+            # The story is found before the text counts as vetted, so that it is not compared with itself.
+            text.story = _story_number_of(text, desk.texts.quoted)
+            text.vetted = True
+            text.sentiment = event.sentiment
             break
 
 
-def _story_of(desk: Desk, new: QuotableText) -> int:
-    """Return the story that an article retells, or else its own number. Posts and filings stand alone."""
-    if not new.is_article or new.is_filing:
-        return new.number
+def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -> int:
+    """Return the serial number of the article whose story a new text retells, or else the new text's number.
 
-    # The first article of each recent story stands for that story.
-    articles = [each for each in desk.texts.quoted if each.key == new.key and each.vetted and each.is_article]
-    firsts = [each for each in articles if each.story == each.number and not each.is_filing][-STORIES_COMPARED:]
-    if not firsts:
-        return new.number
+    Prompts show a story once, however often it is retold. Posts and filings always count as new stories.
+    """
+    if not new_text.is_article or new_text.is_filing:
+        return new_text.number
 
-    own = features_of(new.headline)
-    known_features = [features_of(each.headline) for each in firsts]
-    alike = are_similar(own.vector, [each.vector for each in known_features], SAME_STORY_PCT)
-    for first, features, is_alike in zip(firsts, known_features, alike, strict=True):
-        is_column = first.source == new.source and features == own  # a standing title, such as "Morning briefing"
-        may_retell = is_alike and own.is_complete and features.is_complete and not is_column
-        if may_retell and not may_differ(features, own, by_numbers=True):
-            return first.story
-    return new.number
+    # The first article of a story stands for it.
+    articles = [text for text in recent_texts if text.key == new_text.key and text.vetted and text.is_article]
+    originals = [article for article in articles if article.story == article.number and not article.is_filing]
+    originals = originals[-MAX_STORIES_COMPARED:]
+    if not originals:
+        return new_text.number
+
+    new_features = features_of(new_text.headline)
+    original_features = [features_of(original.headline) for original in originals]
+    topic_matches = are_similar(
+        new_features.vector, [features.vector for features in original_features], SAME_STORY_PCT
+    )
+
+    for original, features, has_same_topic in zip(originals, original_features, topic_matches, strict=True):
+        # A source may reuse a standing title, such as "Morning briefing", for different news.
+        is_standing_title = original.source == new_text.source and features == new_features
+        are_fully_read = new_features.is_complete and features.is_complete
+        if not has_same_topic or not are_fully_read or is_standing_title:
+            continue
+        if not may_differ(features, new_features, by_numbers=True):
+            return original.story
+    return new_text.number
 
 
-def exclude(desk: Desk, compared: ComparedText) -> None:
-    """Remove a news item or a tweet from the sentiment average and from prompts, after it was first accepted."""
-    tones = desk.texts.tones
-    own = (compared.observed_at, compared.key, compared.sentiment)
-    if found := next((each for each in tones if (each.observed_at, each.key, each.score) == own), None):
-        tones.remove(found)
-    unquote(desk, compared.id)
+def withdraw(desk: Desk, text: ComparedText) -> None:
+    """Remove a text that was vetted before from the average sentiment and from prompts."""
+    # A sentiment does not carry its text's id, so it is found by its values.
+    sentiments = desk.texts.tones
+    for sentiment in sentiments:
+        if (sentiment.observed_at, sentiment.key, sentiment.score) == (text.observed_at, text.key, text.sentiment):
+            sentiments.remove(sentiment)
+            break
+    unquote(desk, text.id)
 
 
-def unquote(desk: Desk, text: str) -> None:
-    """Keep the news item or tweet with this id out of all later prompts."""
-    for seen in desk.texts.quoted:
-        if seen.id == text:
-            seen.vetted = False
+def unquote(desk: Desk, text_id: str) -> None:
+    """Keep a news item or a tweet out of all later prompts."""
+    for text in desk.texts.quoted:
+        if text.id == text_id:
+            text.vetted = False
 
 
 def count_and_mean_sentiment(desk: Desk, instrument: str) -> tuple[int, float]:
-    """Return the number of vetted texts about an instrument within the window, and their mean score.
+    """Return the number of recent vetted texts about an instrument, and the weighted mean of their sentiment.
 
-    A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
-    decay, but exact on every machine. If all weights are 0, so is the mean.
+    A text is weighted by its source and by its age in trading time. If all weights are 0, so is the mean.
     """
     settings = desk.book.text
     clock = desk.instruments[instrument].clock
-    window = settings.window_min * NS_PER_MIN
-    half = (settings.half_life_min or 0) * NS_PER_MIN
+    window_ns = settings.window_min * NS_PER_MIN
+    half_life_ns = (settings.half_life_min or 0) * NS_PER_MIN
 
     weights = []
-    scores = []
+    weighted_scores = []
     for observed_at, key, score, source_weight in desk.texts.tones:
-        if instrument in instruments_concerned(desk, key) and (age := clock.age(observed_at, desk.now)) <= window:
-            weight = source_weight if settings.source_weights else 1.0
-            if half:
-                weight *= half / (half + age)
-            weights.append(weight)
-            scores.append(weight * score)
+        if instrument not in instruments_concerned(desk, key):
+            continue
+        age_ns = clock.age(observed_at, desk.now)
+        if age_ns > window_ns:
+            continue
 
-    whole = fsum(weights)
-    return len(weights), fsum(scores) / whole if whole else 0.0
+        weight = source_weight if settings.source_weights else 1.0
+        if half_life_ns > 0:
+            # Like exponential decay, this is 1/2 at the half-life. Unlike `exp`, it is the same on every machine.
+            weight *= half_life_ns / (half_life_ns + age_ns)
+        weights.append(weight)
+        weighted_scores.append(weight * score)
+
+    total_weight = fsum(weights)
+    mean_sentiment = fsum(weighted_scores) / total_weight if total_weight else 0.0
+    return len(weights), mean_sentiment
 
 
 def newest_texts(desk: Desk, instrument: str) -> list[str]:
     """Return the wording of up to `max_texts` vetted texts about an instrument within the window, newest first."""
+    settings = desk.book.text
     clock = desk.instruments[instrument].clock
-    window = desk.book.text.window_min * NS_PER_MIN
-    own = (
-        each
-        for each in reversed(desk.texts.quoted)
-        if each.vetted and instrument in instruments_concerned(desk, each.key)
-    )
-    return [each.text for each in own if clock.age(each.observed_at, desk.now) <= window][: desk.book.text.max_texts]
+    window_ns = settings.window_min * NS_PER_MIN
+
+    wordings = []
+    for text in reversed(desk.texts.quoted):
+        is_relevant = text.vetted and instrument in instruments_concerned(desk, text.key)
+        if is_relevant and clock.age(text.observed_at, desk.now) <= window_ns:
+            wordings.append(text.text)
+    return wordings[: settings.max_texts]

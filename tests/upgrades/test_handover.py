@@ -26,7 +26,7 @@ def test_only_the_state_that_the_journal_leads_to_passes(
     events = RunDir.events
     host.feed([*islice(read_journal(run / "log" / "journal.jsonl"), 20)])
     assert host.running.desk
-    host.running.desk.texts.names |= {"a": "a"} if state == "other" else {}
+    host.running.desk.texts.source_by_skeleton |= {"a": "a"} if state == "other" else {}
     [change] = host.switch_software()
     changes = [replace(change, state=zlib.compress(b"junk")) if state == "junk" else change]
     monkeypatch.setattr(RunDir, "events", lambda *args: changes if SoftwareChanged in args else events(*args))

@@ -116,7 +116,7 @@ def test_remembered_texts_are_bounded_and_the_oldest_is_forgotten() -> None:
     words = [a + b + c for a in letters for b in letters for c in letters][: MAX_REMEMBERED + 1]
     for number, word in enumerate(words):
         step(scene.desk, tweet(1, word, number))
-    assert len(scene.desk.texts.seen) == MAX_REMEMBERED
+    assert len(scene.desk.texts.fingerprints) == MAX_REMEMBERED
     assert fate(scene, tweet(2, words[-1])) == "duplicate"
     assert fate(scene, tweet(2.1, words[0])) == "vetted"
 

@@ -82,8 +82,8 @@ class RehearsalExecutor(PaperExecutor):
     def _book(self) -> PaperBook:
         return self.books[self._name]
 
-    def _turn(self) -> None:
-        super()._turn()
+    def _poll_and_execute(self) -> None:
+        super()._poll_and_execute()
         progress = self._book.processed(self._last_cause)
         if progress != self._reported:
             self._write(PROGRESS, [progress])
@@ -95,7 +95,7 @@ class RehearsalExecutor(PaperExecutor):
     def _sent_at(self, _message: Message) -> int:
         return 0  # on archive time, no order is late
 
-    def _process(self, message: Message) -> None:
+    def _route_record(self, message: Message) -> None:
         if message.key() == passed_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
             passed = decode_trusted(message.value() or b"")
@@ -103,7 +103,7 @@ class RehearsalExecutor(PaperExecutor):
             self._book.advance_exchange(passed.observed_at, decode_trusted(row) if row else None)
             self._last_cause = passed.id
         elif message.key() != snapshot_key(self._book.name).encode():
-            super()._process(message)
+            super()._route_record(message)
 
 
 class RehearsalSequencer(WorkerService):

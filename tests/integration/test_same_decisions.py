@@ -193,7 +193,7 @@ class Roles:
         until(lambda: BOOK.name in executor.books and executor.books[BOOK.name].seq == self._decided, self._execute)
         if releases and executor.books[BOOK.name].due <= self.now:
             self._released_at = self.now
-            executor._release()
+            executor._publish_due_answers()
 
     def _decide(self) -> None:
         decide_on(self._desk, map(JournalRecord.of, self._journal.poll(0.1)))

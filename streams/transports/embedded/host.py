@@ -150,7 +150,7 @@ class TradingState:
                 self._execute([record for record in records if record.seq <= self.desk.seq], emitted, sent_at)
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
-                self._differences = [self.account.given_up(error, self.desk.now)]
+                self._differences = [self.account.halt_after_failure(error, self.desk.now)]
                 self._has_account = False
         return emitted
 
@@ -160,12 +160,12 @@ class TradingState:
         """Pass journal records to the paper account, with the orders and settings that the desk has emitted."""
         account = self.account
         for record in records:
-            account.add_entry(0, record)  # 0 stands for the Kafka offset, here and below
+            account.add_record(0, record)  # 0 stands for the Kafka offset, here and below
         for event in emitted:
             if (topic := TOPIC_OF[type(event)]) == ORDERS:
                 account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
             elif topic == BOOKS:
-                account.add_decision(0, event)
+                account.add_settings_answer(0, event)
         account.update_progress(self.desk)
         account.advance()
 

@@ -5,10 +5,11 @@ do its feeds. If the new ones cannot be used, the old ones go on, because open p
 """
 
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from logging import INFO, WARNING, getLogger
 from queue import SimpleQueue
+from typing import Any
 
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import ALL_BOOKS, Newest, Stream
@@ -49,58 +50,63 @@ class FeedPlan:
 
         A book without accounts gets its prices as if it had those in `priced_like`.
         """
-        self._given = given
+        self._configured_feeds = given
         self._url = url
         self._priced_like = dict(priced_like or {})
 
     def feeds(self, books: Sequence[Book]) -> dict[str, Kind]:
         """Return the feeds' settings by name. If books share an instrument, its feed uses their shortest bar length."""
-        feeds = dict(self._given)
+        feeds = dict(self._configured_feeds)
         for book in sorted(books, key=lambda book: book.features.bar_s):
             feeds = implied_feeds(book, feeds, self._url, book.accounts or self._priced_like)
         return feeds
 
-    def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:
+    def check(self, books: Sequence[Book], running_books: Collection[Book]) -> list[str]:
         """Return the instruments that get no prices. Raises FeedError for a mistake, but not for an outage.
 
-        No venue is asked for a book that is `running`: it must continue through an outage or a delisting.
+        No venue is asked for `running_books`: they must continue through an outage or a delisting.
         """
         feeds = self.feeds(books)
         for name, settings in feeds.items():
-            open_feed(name, settings)
-        for book in (book for book in books if book not in running):
-            check_feeds(book, feeds)
+            open_feed(name, settings)  # checks the settings, and does not connect
+        for book in books:
+            if book not in running_books:
+                check_feeds(book, feeds)
         return [instrument for book in books for instrument in unfed(book, feeds)]
 
 
 def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[AlertRaised]:
-    """Yield one event per severity for the alerts about a book's instruments: a dead socket silences many at once.
+    """Yield the events that report to a book those of the feeds' alerts which concern it."""
 
-    A hold of prices gets an event of its own, whose key and kind tell `quorum status` which instrument it concerns.
-    """
-    ids = {each.id for each in book.instruments}
-    own = [each for each in alerts if each.key in ids]
-    for general in (each for each in alerts if each.key == ALL_BOOKS):
-        fields = {"severity": general.severity, "text": general.text[:MAX_NOTE_CHARS]}
-        yield derived_event(AlertRaised, book.name, general.text, now, book=book.name, at=now, **fields)
-    for severity in dict.fromkeys(each.severity for each in own):
-        if texts := [each.text for each in own if each.severity == severity and not each.is_about_hold]:
+    def event(id_suffix: str, **fields: Any) -> AlertRaised:  # noqa: ANN401
+        return derived_event(AlertRaised, book.name, id_suffix, now, book=book.name, at=now, **fields)
+
+    for alert in alerts:
+        if alert.key == ALL_BOOKS:
+            yield event(alert.text, severity=alert.severity, text=alert.text[:MAX_NOTE_CHARS])
+
+    # A dead socket silences many instruments at once, so their alerts are joined into one event for each severity.
+    instrument_ids = {instrument.id for instrument in book.instruments}
+    book_alerts = [alert for alert in alerts if alert.key in instrument_ids]
+    for severity in dict.fromkeys(alert.severity for alert in book_alerts):
+        texts = [alert.text for alert in book_alerts if alert.severity == severity and not alert.is_about_hold]
+        if texts:
             text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
-            yield derived_event(
-                AlertRaised, book.name, f"{PART}/{severity}", now, book=book.name, at=now, severity=severity, text=text
-            )
-    for hold in (each for each in own if each.is_about_hold):
-        fields = {"key": hold.key, "kind": "stale-data", "severity": hold.severity, "text": hold.text[:MAX_NOTE_CHARS]}
-        yield derived_event(
-            AlertRaised, book.name, f"{hold.key}/{hold.severity}", now, book=book.name, at=now, **fields
-        )
+            yield event(f"{PART}/{severity}", severity=severity, text=text)
+
+    # A hold of prices gets an event of its own, whose key and kind tell `quorum status` which instrument it concerns.
+    for alert in book_alerts:
+        if alert.is_about_hold:
+            text = alert.text[:MAX_NOTE_CHARS]
+            id_suffix = f"{alert.key}/{alert.severity}"
+            yield event(id_suffix, key=alert.key, kind="stale-data", severity=alert.severity, text=text)
 
 
 def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
     """Return the streams of bars that these feeds take from exchanges for a book."""
-    exchanges = (each for each in feeds if isinstance(each, ExchangeFeed) and "bars" in each.publish)
-    keys = {key for each in exchanges for key in each.key_by_symbol.values()}
-    return [(BarClosed, each.id) for each in book.instruments if each.id in keys]
+    bar_feeds = (feed for feed in feeds if isinstance(feed, ExchangeFeed) and "bars" in feed.publish)
+    fed_ids = {instrument_id for feed in bar_feeds for instrument_id in feed.key_by_symbol.values()}
+    return [(BarClosed, instrument.id) for instrument in book.instruments if instrument.id in fed_ids]
 
 
 class BookFeeds(WorkerService):
@@ -117,7 +123,7 @@ class BookFeeds(WorkerService):
     ) -> None:
         self._log = event_log
         self._registry = registry
-        self._names = names
+        self._book_names = names
         self._plan = plan
         self._health = health
         self._operator = operator
@@ -128,111 +134,149 @@ class BookFeeds(WorkerService):
 
     def turns(self) -> Turns:
         """Start and end the feeds' threads as the books change."""
-        known: list[Book] = []
-        running: dict[str, Kind] = {}
-        ends: dict[Stream, Newest] = {}
-        retry_at = 0.0
+        served_books: list[Book] = []
+        running_feeds: dict[str, Kind] = {}
+        history_end_by_stream: dict[Stream, Newest] = {}
+        retry_at_s = 0.0
         with Threads(END_S) as threads:
             while True:
                 yield POLL_S
-                books = [book for book in self._registry.books if book.name in self._names]
-                self._publish(books, [self._alerts.get() for _ in range(self._alerts.qsize())])
+                books = [book for book in self._registry.books if book.name in self._book_names]
+                self._publish_alerts(books, [self._alerts.get() for _ in range(self._alerts.qsize())])
                 self._splits.refresh(books)
-                is_due = bool(self._outages) and time.monotonic() >= retry_at
-                if (books == known and not is_due) or not all(map(self._is_read, books)):
+
+                have_books_changed = books != served_books
+                is_retry_due = bool(self._outages) and time.monotonic() >= retry_at_s
+                if not (have_books_changed or is_retry_due):
                     continue
+                if not all(map(self._is_sequenced, books)):  # history sent now would not reach the book
+                    continue
+
                 try:
                     feeds = self._plan.feeds(books) if books else {}
-                except FeedError as error:
+                except FeedError as error:  # the old feeds go on, because open positions need their prices
                     log.error("feeds cannot start", extra={"error": str(error)})  # noqa: TRY400 - one sentence
                     yield self._health.restarting(PART, str(error))
                     continue
-                for book in (book for book in books if books != known or book.name in self._outages):
-                    yield from self._warm_up(book, feeds, ends)
-                self._outages = {book.name: self._outages[book.name] for book in books if book.name in self._outages}
-                retry_at = time.monotonic() + self._pause_s()
-                held = set(self._held(books, feeds))
-                feeds = {name: x for name in feeds if (x := running.get(name) if name in held else feeds[name])}
-                threads.stop(*(name for name, settings in running.items() if feeds.get(name) != settings))
-                for name in feeds.keys() - threads.running.keys():
-                    make = partial(self._host, name, feeds[name], dict(ends))
-                    threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
-                known = books
-                running = feeds
 
-    def _pause_s(self) -> float:
-        """Report this part's health, and return the seconds until a missing history is requested again."""
-        if error := max(self._outages.values(), key=lambda each: each.retry_after_s, default=None):
-            return self._health.waiting(PART, str(error), asked_s=error.retry_after_s)
+                # History comes first, so that each feed can continue where it ends.
+                for book in books:
+                    if have_books_changed or book.name in self._outages:
+                        history_end_by_stream |= yield from self._warm_up(book, feeds)
+                self._outages = {book.name: self._outages[book.name] for book in books if book.name in self._outages}
+                retry_at_s = time.monotonic() + self._report_health()
+
+                feeds = self._feeds_to_run(books, feeds, running_feeds)
+                threads.stop(*(name for name, settings in running_feeds.items() if feeds.get(name) != settings))
+                for name in feeds.keys() - threads.running.keys():
+                    make = partial(self._make_runner, name, feeds[name], dict(history_end_by_stream))
+                    threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
+                served_books = books
+                running_feeds = feeds
+
+    def _report_health(self) -> float:
+        """Report whether a book waits for its history, and return the seconds until that is requested again."""
+        if longest_outage := max(self._outages.values(), key=lambda outage: outage.retry_after_s, default=None):
+            return self._health.waiting(PART, str(longest_outage), asked_s=longest_outage.retry_after_s)
         self._health.running(PART)
         return 0.0
 
-    def _held(self, books: Sequence[Book], feeds: Mapping[str, Kind]) -> Iterator[str]:
-        """Yield the feeds that wait for a history. One that works and has run before may price open positions."""
-        for book in (book for book in books if book.name in self._outages):
-            yield self._outages[book.name].feed
-            for name, feed in feeds.items():
-                priced = (stream for each in books for stream in _bar_streams(each, [feed]))
-                if _bar_streams(book, [feed]) and not self._fed(list(priced)):
-                    yield name
+    def _feeds_to_run(
+        self, books: Sequence[Book], planned_feeds: Mapping[str, Kind], running_feeds: Mapping[str, Kind]
+    ) -> dict[str, Kind]:
+        """Return the planned feeds, except that one which awaits a history is neither started nor changed."""
+        awaiting_history = set(self._feeds_awaiting_history(books, planned_feeds))
+        feeds = {}
+        for name, settings in planned_feeds.items():
+            if name not in awaiting_history:
+                feeds[name] = settings
+            elif name in running_feeds:
+                feeds[name] = running_feeds[name]
+        return feeds
 
-    def _fed(self, streams: Sequence[Stream]) -> set[Stream]:
+    def _feeds_awaiting_history(self, books: Sequence[Book], feeds: Mapping[str, Kind]) -> Iterator[str]:
+        """Yield the names of the feeds that must not start until a book has received its history."""
+        for book in books:
+            if book.name not in self._outages:
+                continue
+            yield self._outages[book.name].feed
+
+            # The book's other feeds of bars wait too, unless they have run before: those may price open positions.
+            for name, feed in feeds.items():
+                if _bar_streams(book, [feed]):
+                    streams = [stream for any_book in books for stream in _bar_streams(any_book, [feed])]
+                    if not self._streams_with_events(streams):
+                        yield name
+
+    def _streams_with_events(self, streams: Sequence[Stream]) -> set[Stream]:
         """Return the streams that have had an event."""
-        return set(newest_events(self._log, streams)[0])
+        newest_by_stream, _ = newest_events(self._log, streams)
+        return set(newest_by_stream)
 
     def _alert(self, book: Book, severity: Severity, text: str) -> None:
         log.log(INFO if severity == "info" else WARNING, text, extra={"book": book.name})
-        self._publish([book], [FeedAlert(each.id, severity, text) for each in book.instruments])
+        self._publish_alerts([book], [FeedAlert(instrument.id, severity, text) for instrument in book.instruments])
 
-    def _publish(self, books: Sequence[Book], alerts: Sequence[FeedAlert]) -> None:
+    def _publish_alerts(self, books: Sequence[Book], alerts: Sequence[FeedAlert]) -> None:
         """Publish the feeds' alerts. Prices must go on even if this process may not write to that topic."""
         if alerts:
             try:
-                self._log.publisher().publish(
-                    [each for book in books for each in alerts_of(book, alerts, time.time_ns())]
-                )
+                publisher = self._log.publisher()
+                publisher.publish([event for book in books for event in alerts_of(book, alerts, time.time_ns())])
             except LogError as error:
                 log.error("a feed's alert was not published", extra={"error": str(error)})  # noqa: TRY400
 
-    def _is_read(self, book: Book) -> bool:
-        """Return whether the sequencer reads a book's market data, which its first clock entry shows."""
-        newest = (entry for block in self._log.newest(JOURNAL, book.name) for entry in reversed(block))
-        for entry in newest:
-            if isinstance(entry, BookChangeRequested):
+    def _is_sequenced(self, book: Book) -> bool:
+        """Return whether the sequencer reads a book's market data: a clock event has followed its latest settings."""
+        newest_first = (record for block in self._log.newest(JOURNAL, book.name) for record in reversed(block))
+        for record in newest_first:
+            if isinstance(record, BookChangeRequested):
                 break
-            if entry.id == clock_id(book.name, entry.observed_at):  # one that only ends a moment comes too early
+
+            # Only a regular clock event counts. One that merely ends a moment comes too early.
+            if record.id == clock_id(book.name, record.observed_at):
                 return True
         return False
 
-    def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
-        """Send the book its history if it lacks bars, and note in `ends` where that ends. Or else note the outage."""
+    def _warm_up(self, book: Book, feeds: Mapping[str, Kind]) -> Generator[float, None, Mapping[Stream, Newest]]:
+        """Send a book the venues' history if it lacks bars, and return where the history of each stream ends.
+
+        If a venue is unreachable, add the book to `_outages`, so that it is tried again.
+        """
         streams = _bar_streams(book, feeds.values())
         outage = self._outages.pop(book.name, None)
-        progress = next(filter(None, self._log.newest(PROGRESS, book.name)), [None])[-1]
+        newest_block = next(filter(None, self._log.newest(PROGRESS, book.name)), None)
+        progress = newest_block[-1] if newest_block else None
         lacks_bars = outage or (isinstance(progress, JournalProcessed) and progress.bars_needed)
-        if not lacks_bars and self._fed(streams).issuperset(streams):
-            return
-        ids = {each.id for each in book.instruments}
-        exchanges = {name: each for name, each in feeds.items() if isinstance(each, ExchangeFeed)}
-        own = {name: each for name, each in exchanges.items() if ids.intersection(each.key_by_symbol.values())}
+        if not lacks_bars and self._streams_with_events(streams).issuperset(streams):
+            return {}
+
+        instrument_ids = {instrument.id for instrument in book.instruments}
+        book_feeds = {
+            name: feed
+            for name, feed in feeds.items()
+            if isinstance(feed, ExchangeFeed) and instrument_ids.intersection(feed.key_by_symbol.values())
+        }
         try:
-            histories = venue_histories(book, own, time.time_ns(), self._operator)
+            histories = venue_histories(book, book_feeds, time.time_ns(), self._operator)
         except UnreachableError as error:
             self._outages[book.name] = error
-            if type(error) is not type(outage):  # the first failure, or an outage that has become a denial
+            if type(error) is not type(outage):  # the first failure, or an outage that has become a refusal of access
                 self._alert(book, "warning", f"the book waits for its history, and keeps trying: {error}")
-            return
+            return {}
         except (BookError, FeedError, SecretError) as error:  # asking again would not help, and the feeds must start
             self._alert(book, "warning", f"the book warms up on live bars: {error}")
-            return
+            return {}
+
         if outage:
             self._alert(book, "info", f"the feed {outage.feed} works again, and the book has its history")
         yield from WarmUpSender(self._log, lambda: histories).turns()
-        ends |= history_ends(histories)
+        return history_ends(histories)
 
-    def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedRunner:
+    def _make_runner(self, name: str, settings: Kind, history_end_by_stream: Mapping[Stream, Newest]) -> FeedRunner:
+        """Build the runner of a feed. Streams without events in the log start where their history ends."""
         feed = open_feed(name, settings)
-        host = FeedRunner(
+        runner = FeedRunner(
             self._log,
             name,
             feed,
@@ -241,5 +285,5 @@ class BookFeeds(WorkerService):
             on_alert=self._alerts.put,
             check_split=self._splits.finding,
         )
-        host.resume(ends)
-        return host
+        runner.resume(history_end_by_stream)
+        return runner

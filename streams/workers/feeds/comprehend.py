@@ -46,7 +46,7 @@ class Scorer(Protocol):
     """A paid service that scores texts."""
 
     def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
-        """Return a sentiment score from -1 to 1 for each text. Raises CallError on failure or after `within_s`."""
+        """Return a sentiment score from -1 to 1 for message text. Raises CallError on failure or after `within_s`."""
 
 
 class DailySpending(msgspec.Struct, frozen=True):
@@ -82,10 +82,11 @@ class KafkaSpending:
             committed = reader.committed([(TOPIC, 0)])[TOPIC, 0]
         if committed.error is not None:
             raise KafkaException(committed.error)
+        if not committed.metadata:
+            return DailySpending()
+
         try:
-            return (
-                msgspec.json.decode(committed.metadata, type=DailySpending) if committed.metadata else DailySpending()
-            )
+            return msgspec.json.decode(committed.metadata, type=DailySpending)
         except msgspec.MsgspecError:
             name = self._kafka.name(GROUP)
             raise KafkaError(
@@ -108,14 +109,14 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     Results are published in the order in which hours end, so a partition is read back only to a block that begins with
     an earlier hour.
     """
-    found: dict[str, SentimentMeasured] = {}
+    results: dict[str, SentimentMeasured] = {}
     for _, partition in current_partitions(kafka, [TOPIC]):
         for block in reading.newest_first(kafka, TOPIC, partition):
-            events = [event for each in block if (event := read_trusted(each, SentimentMeasured))]
-            found |= {event.id: event for event in events if event.lexicon == NAME}
+            events = list(filter(None, (read_trusted(message, SentimentMeasured) for message in block)))
+            results |= {event.id: event for event in events if event.lexicon == NAME}
             if events and events[0].occurred_at < occurred_at:
                 break
-    return found
+    return results
 
 
 def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
@@ -125,7 +126,7 @@ def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Wi
 
 
 class Measurer:
-    """Scores each hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
+    """Scores message hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
 
     def __init__(
         self,
@@ -138,13 +139,13 @@ class Measurer:
     ) -> None:
         """`published` returns, by id, the published results for hours that ended at a given time or later."""
         self._scorer = scorer
-        self._cap = per_day_usd
+        self._cap_usd = per_day_usd
         self._spending = spending
-        self._published = published
+        self._read_published = published
         self._clock = clock
         self._circuit = Circuit(NAME)
         self._budget: CappedBudget | None = None
-        self._known: Published = {}
+        self._published_by_id: Published = {}
 
     def measure(self, texts: pa.Table) -> Iterator[SentimentMeasured]:
         """Yield the hourly sentiment of a table of texts with the columns `TEXT_COLUMNS`.
@@ -154,15 +155,17 @@ class Measurer:
         for hour in hours_of(texts):
             rows = [row for row in hour.rows if readable(row["text"]).strip()]
             if rows:
-                yield from self._hour(hour._replace(rows=rows))
+                yield from self._measure_hour(hour._replace(rows=rows))
 
-    def _hour(self, hour: Hour) -> Iterator[SentimentMeasured]:
+    def _measure_hour(self, hour: Hour) -> Iterator[SentimentMeasured]:
+        """Yield the sentiment of one hour's texts, or nothing if scoring fails or would exceed the budget."""
         budget = self._open_budget(hour)
         id = measurement_id(NAME, hour)
-        if id in self._known:
+        if id in self._published_by_id:  # paid for before a restart
             COMPREHEND_HOURS.labels("repeated").inc()
-            yield self._known[id]
+            yield self._published_by_id[id]
             return
+
         try:
             scores = self._score(budget, id, [row["text"] for row in hour.rows])
         except OverBudgetError as error:
@@ -176,41 +179,46 @@ class Measurer:
     def _open_budget(self, hour: Hour) -> CappedBudget:
         """Return the budget. For the first hour, load earlier results and spending."""
         if self._budget is None:
-            self._known = self._published(hour.opened + INTERVAL_NS)
-            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap, agreed=(EVERY_MODEL,)), _warn)
-            before = self._spending.read()
-            usd = min(before.usd, self._cap)
-            budget.settle(budget.reserve(NAME, usd, before.day * NS_PER_DAY), usd)
+            self._published_by_id = self._read_published(hour.opened + INTERVAL_NS)
+            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap_usd, agreed=(EVERY_MODEL,)), _warn)
+
+            # Charge what was spent before a restart, up to the cap: more cannot be reserved.
+            earlier = self._spending.read()
+            spent_usd = min(earlier.usd, self._cap_usd)
+            budget.settle(budget.reserve(NAME, spent_usd, earlier.day * NS_PER_DAY), spent_usd)
             self._budget = budget
         return self._budget
 
-    def _score(self, budget: CappedBudget, id: str, texts: list[str]) -> list[float]:
+    def _score(self, budget: CappedBudget, measurement: str, texts: list[str]) -> list[float]:
         """Score the texts of an hour. Raises OverBudgetError, or the CallError of the first call that fails."""
         now = self._clock()
         if not self._circuit.admits(now):
             raise CallError("unavailable", f"circuit open: {self._circuit.reason}", FREE)
-        calls = [texts[n : n + MAX_TEXTS] for n in range(0, len(texts), MAX_TEXTS)]
-        hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
-        day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
-        self._spending.write(DailySpending(now // NS_PER_DAY, day))
-        self._circuit.record_start(id, now)
-        until = time.monotonic() + HOUR_S
+
+        # The worst-case cost is stored before the first call, so that a crash cannot make the cap forget it.
+        batches = [texts[start : start + MAX_TEXTS] for start in range(0, len(texts), MAX_TEXTS)]
+        reservation = budget.reserve(NAME, sum(map(cost, batches), NOTHING), now)
+        spent_today_usd = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
+        self._spending.write(DailySpending(now // NS_PER_DAY, spent_today_usd))
+
+        self._circuit.record_start(measurement, now)
+        deadline_s = time.monotonic() + HOUR_S
         scores: list[float] = []
-        paid = NOTHING
+        paid_usd = NOTHING
         try:
-            for call in calls:
-                paid += cost(call)
-                scores += self._scorer.scores(call, until - time.monotonic())
+            for batch in batches:
+                paid_usd += cost(batch)
+                scores += self._scorer.scores(batch, deadline_s - time.monotonic())
         except CallError as error:
             if error.reply == FREE:  # the call was not accepted, so it is free
-                paid -= cost(call)
-            outside = error.outcome in ("throttled", "timeout", "unavailable")
-            self._circuit.record_result(id, worked=False if outside else None, now=self._clock())
+                paid_usd -= cost(batch)
+            is_provider_fault = error.outcome in ("throttled", "timeout", "unavailable")
+            self._circuit.record_result(measurement, worked=False if is_provider_fault else None, now=self._clock())
             raise
         finally:
-            budget.settle(hold, paid)
-            COMPREHEND_USD.inc(float(paid))
-        self._circuit.record_result(id, worked=True, now=self._clock())
+            budget.settle(reservation, paid_usd)
+            COMPREHEND_USD.inc(float(paid_usd))
+        self._circuit.record_result(measurement, worked=True, now=self._clock())
         return scores
 
 

@@ -33,10 +33,11 @@ class ActionsFile:
         """Raises FeedError if the file cannot be used."""
         self._name = name
         self._settings = settings
-        self._published: set[str] = set()
+        self._published_ids: set[str] = set()
         self._read()
 
     def _read(self) -> list[CorporateActionTaken]:
+        """Return the file's actions in order, dated at local midnight. Raises FeedError if the file is unusable."""
         path = Path(self._settings.path)
         zone = self._settings.tz
         settings = ImportSettings(kind="actions", instrument=self._settings.instrument, tz=zone)
@@ -54,10 +55,10 @@ class ActionsFile:
         """Publish the actions that have come due. Their ids stay the same when the file changes."""
         now = sink.now()
         for event in self._read():
-            name = action_id(event.key, event.action, event.occurred_at, "feed")
-            if 0 <= now - event.occurred_at < CATCH_UP_NS and name not in self._published:
-                self._published.add(name)
-                sink.put(replace(event, id=name, observed_at=now))
+            event_id = action_id(event.key, event.action, event.occurred_at, "feed")
+            if 0 <= now - event.occurred_at < CATCH_UP_NS and event_id not in self._published_ids:
+                self._published_ids.add(event_id)
+                sink.put(replace(event, id=event_id, observed_at=now))
         sink.heartbeat()
 
     async def run(self, sink: Sink, since: Since) -> None:

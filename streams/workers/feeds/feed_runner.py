@@ -1,6 +1,6 @@
-"""The host of a feed: publishes each of its events once, and restarts it when its source fails.
+"""Runs a feed: publishes each of its events once, and restarts it when its source fails.
 
-A feed's position is read from the log; there is no other cursor. Only the host uses clock and randomness.
+A feed's position is read from the log; there is no other cursor. Only the runner uses clock and randomness.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_s
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 POLL_S = 0.2
-"""Interval at which the host checks the clock, the log's answers and the stop signal."""
+"""Interval at which the runner checks the clock, the log's answers and the stop signal."""
 QUEUE_FULL_S = 5.0
 LOGGED_CHARS = 200
 LOG_EVERY_NS = 10 * NS_PER_S
@@ -62,16 +62,18 @@ class Suspension:
     def __init__(self, now: Callable[[], int]) -> None:
         """`now` returns the time in ns, which goes on during a suspension."""
         self._now = now
-        self._known_s = self._lead_s()
+        self._last_offset_s = self._clock_offset_s()
 
-    def _lead_s(self) -> float:
+    def _clock_offset_s(self) -> float:
         return self._now() / NS_PER_S - time.monotonic()
 
     def has_happened(self) -> bool:
         """Return whether the machine has slept since this was created. A slow drift of the clocks does not count."""
-        if (lead_s := self._lead_s()) - self._known_s >= SUSPENDED_S:
+        # The monotonic clock stops during sleep and the wall clock does not, so their difference jumps.
+        offset_s = self._clock_offset_s()
+        if offset_s - self._last_offset_s >= SUSPENDED_S:
             return True
-        self._known_s = lead_s
+        self._last_offset_s = offset_s
         return False
 
 
@@ -97,7 +99,7 @@ class FeedRunnerSink:
         """Newest event of each stream."""
         self.last_received_at = now()
         """When the source last sent anything, in ns."""
-        self._logged: dict[str, int] = {}
+        self._logged_at_by_reason: dict[str, int] = {}
 
     def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
         """Continue from the topics: `since` has the newest event of each stream, `ids` those of recent events."""
@@ -112,19 +114,23 @@ class FeedRunnerSink:
         self.last_received_at = self._now()
 
     def put(self, event: Event) -> None:
+        """Publish an event from the feed, unless it is invalid or was published recently."""
         self.heartbeat()
         try:
             check(event)
         except RefusedError as error:
-            is_dated = EARLIEST_NS < event.occurred_at < LATEST_NS
-            self.refuse(str(error), f"{event.key} at {utc(event.occurred_at)}" if is_dated else "")
+            has_valid_time = EARLIEST_NS < event.occurred_at < LATEST_NS
+            self.refuse(str(error), f"{event.key} at {utc(event.occurred_at)}" if has_valid_time else "")
             return
-        stream = (type(event), event.key)
-        if not self._recent_ids.add(event.id):
+
+        # A source may send events again after it reconnects.
+        is_new = self._recent_ids.add(event.id)
+        if not is_new:
             self._meter.skipped("already published")
             return
+
         self._send(event)
-        self.since[stream] = Newest(event.occurred_at, event.id, price_of(event))
+        self.since[type(event), event.key] = Newest(event.occurred_at, event.id, price_of(event))
         self._meter.published(event)
 
     def skip(self, why: str) -> None:
@@ -132,13 +138,15 @@ class FeedRunnerSink:
         self._meter.skipped(why)
 
     def refuse(self, reason: str, message: str = "") -> None:
+        """Count a message that the feed could not use, and log it unless the same reason was logged just before."""
         self._meter.refused()
         now = self._now()
-        if now - self._logged.get(reason, -LOG_EVERY_NS) < LOG_EVERY_NS:
+        if now - self._logged_at_by_reason.get(reason, -LOG_EVERY_NS) < LOG_EVERY_NS:
             return
-        if len(self._logged) >= MAX_REASONS:
-            self._logged.clear()
-        self._logged[reason] = now
+
+        if len(self._logged_at_by_reason) >= MAX_REASONS:  # bounds the memory
+            self._logged_at_by_reason.clear()
+        self._logged_at_by_reason[reason] = now
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
     def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
@@ -169,20 +177,19 @@ class FeedRunner(WorkerService):
         self._name = name
         self._feed = feed
         self._health = health
-        self._part = f"feed {name}"
+        self._service_name = f"feed {name}"
         self._stale_s = stale_s
         self._jitter = jitter
-        self._meter = FeedMeter(
-            name, [each for each in feed.streams if each[0] is not CorporateActionTaken]
-        )  # they are rare
+        # Corporate actions are rare, so their streams must not be measured as stale.
+        self._meter = FeedMeter(name, [(kind, key) for kind, key in feed.streams if kind is not CorporateActionTaken])
         self._on_alert = on_alert
         self._publisher = event_log.publisher()
         self._sink = FeedRunnerSink(self._send, self._meter, SteadyClock(), on_alert, check_split)
         self._suspension = Suspension(self._sink.now)
-        self._failing_since: float | None = None
+        self._failing_since_s: float | None = None
         """Monotonic time of the first failure since the source last worked."""
         self._has_alerted = False
-        health.probe(f"feed {name} is heard", self._silence)
+        health.probe(f"feed {name} is heard", self._why_silent)
 
     def resume(self, since: Mapping[Stream, Newest]) -> None:
         """Set where the streams in `since` start if the log has no events of them."""
@@ -196,88 +203,99 @@ class FeedRunner(WorkerService):
         try:
             with asyncio.Runner() as runner, until_stopped():
                 while True:
-                    yield from self._call_source(runner)
+                    yield from self._run_feed_once(runner)
         finally:
             self._meter.forget()
         self._publisher.confirm()
 
     def _count_published(self, feed: ChargingFeed) -> None:
-        """On Kafka, a feed may have moved here. An embedded log has no such topic, and stays beside the feed's bill."""
+        """Show a feed that pays for its events what was published today, so that it can count their cost.
+
+        On Kafka, the feed may have moved here from another machine, which has its bill. An embedded log never moves.
+        """
         now = self._sink.now()
         for topic in dict.fromkeys(TOPIC_OF[kind] for kind, _ in self._feed.streams):
             with closing(self._event_log.tail(topic, since=now - now % NS_PER_DAY)) as tail:
                 feed.count_published(chain.from_iterable(tail.catch_up()), now)
 
-    def _call_source(self, runner: asyncio.Runner) -> Turns:
+    def _run_feed_once(self, runner: asyncio.Runner) -> Turns:
         """Run the feed until the machine has slept, or until it fails or falls silent, which is followed by a wait."""
         self._sink.heartbeat()
-        began = self._sink.last_received_at
+        started_at = self._sink.last_received_at
         self._suspension = Suspension(self._sink.now)
-        call = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
+        feed_task = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
         try:
-            while not call.done():
+            while not feed_task.done():
                 if self._suspension.has_happened():
                     log.info("reconnecting, because this machine has slept", extra={"feed": self._name})
                     return
-                if self._sink.last_received_at - began >= OUTAGE_S * NS_PER_S:
-                    self._note_success()
-                if reason := self._silence():
+
+                # A quiet source sends no events, so staying in touch for long enough also ends an outage.
+                if self._sink.last_received_at - started_at >= OUTAGE_S * NS_PER_S:
+                    self._end_outage()
+                if reason := self._why_silent():
                     raise FeedError(reason)  # noqa: TRY301 - it is a failure like any other
                 yield 0
-                self._turn(runner, asyncio.wait([call], timeout=POLL_S))
-            call.result()
+                self._run_loop_during(runner, asyncio.wait([feed_task], timeout=POLL_S))
+
+            feed_task.result()  # raises the error that ended the feed
             raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")  # noqa: TRY301
         except (FeedError, OSError) as error:
-            pause_s = self._pause_s(error)
+            pause_s = self._back_off(error)
             log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
-            self._note_failure(error, pause_s)
-            until = self._sink.now() + pause_s * NS_PER_S
-            while self._sink.now() < until:
-                yield 0
-                self._turn(runner, asyncio.sleep(min(POLL_S, pause_s)))
-            self._health.running(self._part)
-        finally:
-            runner.run(_cancel(call))
+            self._alert_if_outage(error, pause_s)
 
-    def _note_failure(self, error: Exception, pause_s: float) -> None:
-        if self._failing_since is None:
-            self._failing_since = time.monotonic()
-        if not self._has_alerted and time.monotonic() + pause_s - self._failing_since >= OUTAGE_S:
+            resume_at = self._sink.now() + pause_s * NS_PER_S
+            while self._sink.now() < resume_at:
+                yield 0
+                self._run_loop_during(runner, asyncio.sleep(min(POLL_S, pause_s)))
+            self._health.running(self._service_name)
+        finally:
+            runner.run(_cancel(feed_task))
+
+    def _alert_if_outage(self, error: Exception, pause_s: float) -> None:
+        """Raise one alert if the source will have been failing for `OUTAGE_S` by the end of the coming pause."""
+        if self._failing_since_s is None:
+            self._failing_since_s = time.monotonic()
+        if not self._has_alerted and time.monotonic() + pause_s - self._failing_since_s >= OUTAGE_S:
             self._has_alerted = True
             self._alert("warning", f"the feed {self._name} fails, and keeps trying: {error}")
 
-    def _note_success(self) -> None:
+    def _end_outage(self) -> None:
+        """Record that the source works, and say so if its failure was reported."""
         if self._has_alerted:
             self._alert("info", f"the feed {self._name} works again")
-        self._failing_since = None
+        self._failing_since_s = None
         self._has_alerted = False
 
     def _alert(self, severity: Severity, text: str) -> None:
         for key in dict.fromkeys(key for _, key in self._feed.streams):
             self._on_alert(FeedAlert(key, severity, text))
 
-    def _turn(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
+    def _run_loop_during(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
         """Run the feed's event loop during a wait, then handle the log's answers."""
         runner.run(wait)
         self._publisher.poll()
         self._meter.update_staleness(self._sink.now())
 
-    def _pause_s(self, error: Exception) -> float:
-        """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
+    def _back_off(self, error: Exception) -> float:
+        """Report a failure, and return the seconds to wait: more each time, and at least what the source asks for."""
         self._meter.failed()
-        asked_s = getattr(error, "retry_after_s", 0.0)
-        return self._health.waiting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
+        retry_after_s = getattr(error, "retry_after_s", 0.0)
+        return self._health.waiting(self._service_name, str(error), asked_s=retry_after_s, draw=self._jitter())
 
-    def _silence(self) -> str:
+    def _why_silent(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""
         silent_s = (self._sink.now() - self._sink.last_received_at) / NS_PER_S
         return f"{self._name}: silent for {silent_s:,.0f} s" if 0 < self._stale_s < silent_s else ""
 
     def _send(self, event: Event) -> None:
+        """Hand an event to the publisher. Raises LogError if its queue stays full."""
         if isinstance(event, QuoteTicked) and self._suspension.has_happened():  # it would pass for a fresh price
             self._meter.skipped("from before a suspension")
             return
-        self._note_success()
+
+        self._end_outage()
         try:
             self._publisher.send(event)
         except BufferError:  # the log is slower than the source: let the source wait
@@ -288,15 +306,19 @@ class FeedRunner(WorkerService):
                 raise LogError(f"{self._name}: the log has accepted no records for {QUEUE_FULL_S:g} s") from None
 
 
-async def _cancel(call: asyncio.Task[Any]) -> None:
-    call.cancel()
-    await asyncio.wait([call])
-    if not call.cancelled() and (error := call.exception()) is not None and not isinstance(error, FeedError | OSError):
+async def _cancel(task: asyncio.Task[Any]) -> None:
+    """Cancel a feed's task and wait for it. Raise its error, unless that is an ordinary failure of the source."""
+    task.cancel()
+    await asyncio.wait([task])
+    error = None if task.cancelled() else task.exception()
+    if error is not None and not isinstance(error, FeedError | OSError):
         raise error
 
 
 def newest_events(event_log: EventLog, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
     """Return the newest event of each stream that has one in the log, and the ids of recent events."""
     oldest_first = [*event_log.newest_of(streams)][::-1]
-    found = {(type(event), event.key): Newest(event.occurred_at, event.id, price_of(event)) for event in oldest_first}
-    return found, [event.id for event in oldest_first]
+    newest_by_stream = {
+        (type(event), event.key): Newest(event.occurred_at, event.id, price_of(event)) for event in oldest_first
+    }
+    return newest_by_stream, [event.id for event in oldest_first]

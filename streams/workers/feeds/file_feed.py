@@ -39,14 +39,14 @@ _REMEMBERED_IDS = 100_000
 
 
 @dataclass
-class _File:
+class _OpenFile:
     """A file that is kept open."""
 
     path: Path
     tail: FileTail
     first_key: FirstKey = field(default_factory=dict)
     resent_size: int = 0
-    """Size of the part that may have been published before, by an earlier run or before the file was rewritten."""
+    """The number of leading bytes that may have been published before, by an earlier run or before a rewrite."""
 
 
 class Files:
@@ -56,12 +56,11 @@ class Files:
         self._name = name
         self._settings = settings
         self._path = Path(settings.path)
-        self._publisher = TextPublisher(
-            EVENT_TYPES[settings.publish], settings.keys or ({settings.key: ()} if settings.key else {})
-        )
+        single_key: dict[str, tuple[str, ...]] = {settings.key: ()} if settings.key else {}
+        self._publisher = TextPublisher(EVENT_TYPES[settings.publish], settings.keys or single_key)
         self.streams = self._publisher.streams
         """Empty if a column of the file contains the keys."""
-        self._import = ImportSettings(
+        self._import_settings = ImportSettings(
             kind=settings.publish,
             key=_ANY_KEY if settings.keys else settings.key,
             source=settings.source,
@@ -74,10 +73,13 @@ class Files:
         self._publisher.resume(since)
         if not self._path.exists():
             raise FeedError(f"feed {self._name}: {self._path}: there is no such file or folder")
+
         is_folder = self._path.is_dir()
-        files = dict[tuple[int, int], _File]()
+        files = dict[tuple[int, int], _OpenFile]()
         try:
-            await self._poll(sink, files, self._paths(is_folder=is_folder), is_first=True)
+            await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first=True)
+
+            # A single file is watched through its folder, so that a rotation is noticed.
             async for _ in watchfiles.awatch(
                 self._path if is_folder else self._path.parent,
                 watch_filter=None,
@@ -88,7 +90,7 @@ class Files:
                 recursive=False,
                 force_polling=self._settings.polling,
             ):
-                await self._poll(sink, files, self._paths(is_folder=is_folder), is_first=False)
+                await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first=False)
         except OSError as error:
             where = f"feed {self._name}: {error.filename or self._path}"
             raise FeedError(f"{where}: cannot be read: {error.strerror or error}") from None
@@ -102,77 +104,95 @@ class Files:
         """Return the files to read now, sorted by name."""
         if not is_folder:  # the file may be missing during a rotation
             return [self._path] if self._path.is_file() else []
-        found = sorted(path for path in self._path.iterdir() if path.suffix.lower() in ENDINGS and path.is_file())
-        if len(found) > MAX_FILES:
-            why = f"contains {len(found):,} files, but at most {MAX_FILES} are followed; move finished files elsewhere"
+        paths = sorted(path for path in self._path.iterdir() if path.suffix.lower() in ENDINGS and path.is_file())
+        if len(paths) > MAX_FILES:
+            why = f"contains {len(paths):,} files, but at most {MAX_FILES} are followed; move finished files elsewhere"
             raise FeedError(f"feed {self._name}: {self._path}: {why}")
-        return found
+        return paths
 
-    async def _poll(
-        self, sink: Sink, files: dict[tuple[int, int], _File], paths: list[Path], *, is_first: bool
+    async def _publish_appended(
+        self, sink: Sink, files: dict[tuple[int, int], _OpenFile], paths: list[Path], *, is_first: bool
     ) -> None:
-        """Publish what has been appended, also to open files that have been renamed or removed, and close those."""
-        present = set()
+        """Publish the rows appended to `paths` and to the open `files`, and keep `files` up to date.
+
+        `is_first` marks the first call of a run, whose rows an earlier run may have published.
+        """
+        # A file is identified by its inode, so one that is renamed is not read again.
+        present_ids = set()
         for path in paths:
             with suppress(FileNotFoundError):  # removed since the folder was listed
-                state = path.stat()
-                if (file_id := (state.st_dev, state.st_ino)) not in files:
+                stat = path.stat()
+                file_id = stat.st_dev, stat.st_ino
+                if file_id not in files:
                     tail = FileTail(path)
-                    files[file_id] = _File(path, tail, resent_size=tail.size if is_first else 0)
-                present.add(file_id)
+                    files[file_id] = _OpenFile(path, tail, resent_size=tail.size if is_first else 0)
+                present_ids.add(file_id)
+
         for file_id, file in list(files.items()):
-            if file.tail.is_rewritten():
+            if file.tail.is_rewritten():  # it is read again from its start
                 self._publisher.mark()
                 file.resent_size = file.tail.size
                 file.first_key = {}
-            begin = file.tail.offset
+
+            block_offset = file.tail.offset
             for lines in file.tail.blocks():
-                if rows := dict(_rows(sink, file, lines)):
-                    self._publish(sink, file, rows, is_resent=begin < file.resent_size)
-                begin = file.tail.offset
-                await asyncio.sleep(0)
-            if file_id not in present:
+                if rows := dict(_parse_lines(sink, file, lines)):
+                    self._publish_rows(sink, file, rows, is_resent=block_offset < file.resent_size)
+                block_offset = file.tail.offset
+                await asyncio.sleep(0)  # so that a large file does not block the event loop
+
+            # A file that has gone is closed only now, after its last rows were read.
+            if file_id not in present_ids:
                 files.pop(file_id).tail.close()
 
-    def _publish(self, sink: Sink, file: _File, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
+    def _publish_rows(self, sink: Sink, file: _OpenFile, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
-        batch = ImportBatch(self._import, ImportReport(source=file.path.name, kind=self._settings.publish))
+        batch = ImportBatch(self._import_settings, ImportReport(source=file.path.name, kind=self._settings.publish))
         try:
-            picked = pick(record_table(list(rows.values()), list(rows)), batch)
-            picked = picked if self._import.key else one_row_per_key(picked, batch)
-            text_batch(with_times(picked, batch), batch, file.first_key)
+            table = pick(record_table(list(rows.values()), list(rows)), batch)
+            if not self._import_settings.key:  # a column has the keys, perhaps several in a row
+                table = one_row_per_key(table, batch)
+            text_batch(with_times(table, batch), batch, file.first_key)
         except (ArchiveError, pa.ArrowException, UnicodeEncodeError) as error:
+            # The importer's messages name command-line options, which are plain settings here.
             reason = str(error).replace("--", "") if isinstance(error, ArchiveError) else "a value is not valid text"
-            for number, record in rows.items():
+            for line_number, record in rows.items():
                 if len(rows) > 1:  # retry row by row, so that one bad row does not affect the others
-                    self._publish(sink, file, {number: record}, is_resent=is_resent)
+                    self._publish_rows(sink, file, {line_number: record}, is_resent=is_resent)
                 else:
-                    sink.refuse(f"{file.path}:{number}: {reason}", printable(str(record)))
+                    sink.refuse(f"{file.path}:{line_number}: {reason}", printable(str(record)))
             return
+
         for row in batch.table.drop_columns("observed_at").to_pylist():
-            number = row.pop(ROW)
+            line_number = row.pop(ROW)
             row["ts"] = row.pop("occurred_at")
-            if missing := [name for name in ("key", "ts", "title") if row.get(name, "") is None]:
+            if missing_columns := [name for name in ("key", "ts", "title") if row.get(name, "") is None]:
                 sink.refuse(
-                    f"{file.path}:{number}: {missing[0]} is missing or cannot be read", printable(str(rows[number]))
+                    f"{file.path}:{line_number}: {missing_columns[0]} is missing or cannot be read",
+                    printable(str(rows[line_number])),
                 )
             else:
                 key = row.pop("key")
-                at = row.pop("ts")
-                event = text_event(EVENT_TYPES[self._settings.publish], sink, at, **row)
+                occurred_at = row.pop("ts")
+                event = text_event(EVENT_TYPES[self._settings.publish], sink, occurred_at, **row)
                 self._publisher.publish(sink, event, None if self._settings.keys else [key], is_resent=is_resent)
+
+        # Forget the oldest ids, so that memory stays bounded.
         while len(file.first_key) > _REMEMBERED_IDS:
             del file.first_key[next(iter(file.first_key))]
 
 
-def _rows(sink: Sink, file: _File, lines: Sequence[tuple[int, bytes | None]]) -> Iterator[tuple[int, dict[str, Any]]]:
-    for number, text in lines:
+def _parse_lines(
+    sink: Sink, file: _OpenFile, lines: Sequence[tuple[int, bytes | None]]
+) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield the number and the record of each usable line, and refuse the others. None stands for an overlong line."""
+    for line_number, text in lines:
         if text is None:
-            sink.refuse(f"{file.path}:{number}: the line is longer than {MAX_LINE_BYTES:,} bytes")
+            sink.refuse(f"{file.path}:{line_number}: the line is longer than {MAX_LINE_BYTES:,} bytes")
             continue
         try:
             if text.strip() and (record := record_of(file.tail, text)) is not None:
-                yield number, record
+                yield line_number, record
         except ValueError as error:  # includes UnicodeDecodeError
             reason = "not valid UTF-8" if isinstance(error, UnicodeDecodeError) else str(error)
-            sink.refuse(f"{file.path}:{number}: {reason}", printable(text.decode("utf-8", "replace")))
+            sink.refuse(f"{file.path}:{line_number}: {reason}", printable(text.decode("utf-8", "replace")))

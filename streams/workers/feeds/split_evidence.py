@@ -29,64 +29,79 @@ class SplitEvidence:
 
     def __init__(self, event_log: EventLog) -> None:
         self._log = event_log
-        self._asked: dict[str, int] = {}
-        self._found: dict[str, tuple[int, SplitFinding]] = {}
-        self._due_s = 0.0
+        self._open_questions: dict[str, int] = {}
+        """The time of the suspicious price that a feed has asked about, by instrument."""
+        self._findings: dict[str, tuple[int, SplitFinding]] = {}
+        self._next_refresh_s = 0.0
 
-    def finding(self, key: str, at: int) -> SplitFinding | None:
-        """Return what is known of an instrument's price of the time `at`, in ns; None until the log has been read."""
-        self._asked[key] = at
-        found_for, finding = self._found.get(key, (0, None))
-        return finding if found_for == at else None
+    def finding(self, instrument_id: str, at: int) -> SplitFinding | None:
+        """Return whether an instrument's price at the time `at` is a split, as far as is known.
+
+        Each call also asks the next `refresh` to look again. Until one has, return None.
+        """
+        self._open_questions[instrument_id] = at
+        checked_price_at, finding = self._findings.get(instrument_id, (0, None))
+        return finding if checked_price_at == at else None
 
     def refresh(self, books: Sequence[Book]) -> None:
         """Read the log for the questions that feeds have asked since the last time."""
-        if not self._asked or time.monotonic() < self._due_s:
+        if not self._open_questions or time.monotonic() < self._next_refresh_s:
             return
-        self._due_s = time.monotonic() + EVERY_S
-        while self._asked:
-            key, at = self._asked.popitem()
-            trading = [book for book in books if any(each.id == key for each in book.instruments)]
-            self._found[key] = at, self._find(trading, key, at)
+        self._next_refresh_s = time.monotonic() + EVERY_S
+        while self._open_questions:
+            instrument_id, price_at = self._open_questions.popitem()
+            books_trading_it = [
+                book for book in books if any(instrument.id == instrument_id for instrument in book.instruments)
+            ]
+            self._findings[instrument_id] = price_at, self._look_for_proof(books_trading_it, instrument_id, price_at)
 
-    def _find(self, books: Sequence[Book], key: str, at: int) -> SplitFinding:
+    def _look_for_proof(self, books: Sequence[Book], instrument_id: str, price_at: int) -> SplitFinding:
+        """Return whether the log shows that a price which looks like a split is a real move.
+
+        "no split" means that it does. "unconfirmed" means that a book holds shares and nothing proves it yet, or that
+        the log cannot be read. "no shares" means that no book holds shares that a broker counts.
+        """
         try:
-            if any(self._is_resumed(book, at) for book in books):
+            if any(self._is_resumed(book, price_at) for book in books):
                 return "no split"
-            counted = [book for book in books if self._has_counted_shares(book, key)]
-            if any(self._agrees(book, key, at) for book in counted):
+            holding_books = [book for book in books if self._has_counted_shares(book, instrument_id)]
+            if any(self._broker_confirms_position(book, instrument_id, price_at) for book in holding_books):
                 return "no split"
         except LogError as error:
             log.warning("a suspected split cannot be checked", extra={"error": str(error)})
             return "unconfirmed"
-        return "unconfirmed" if counted else "no shares"
+        return "unconfirmed" if holding_books else "no shares"
 
-    def _newest(self, topic: str, book: str = "") -> list[Event]:
+    def _latest_events(self, topic: str, book: str = "") -> list[Event]:
         """Return a topic's last few events, newest first."""
-        return next(filter(None, self._log.newest(topic, book)), [])[::-1]
+        newest_block = next(filter(None, self._log.newest(topic, book)), [])
+        return newest_block[::-1]
 
     def _is_resumed(self, book: Book, since: int) -> bool:
-        """Return whether the desk has obeyed a resume since a time. Its alert tells that from one that it refused."""
-        commands = (each for each in self._newest(CONTROL) if isinstance(each, BookResumed))
-        resumes = [each for each in commands if each.key == book.name and each.observed_at > since]
-        alerts = self._newest("alerts", book.name) if resumes else []
+        """Return whether an operator has resumed the book since a time, and the desk has obeyed."""
+        commands = (command for command in self._latest_events(CONTROL) if isinstance(command, BookResumed))
+        resumes = [command for command in commands if command.key == book.name and command.observed_at > since]
+
+        # Only the desk's alerts show whether it obeyed a resume or refused it.
+        alerts = self._latest_events("alerts", book.name) if resumes else []
         return any(has_lifted_all(resume, alerts) for resume in resumes)
 
-    def _has_counted_shares(self, book: Book, key: str) -> bool:
+    def _has_counted_shares(self, book: Book, instrument_id: str) -> bool:
         """Return whether a book holds an instrument in an account whose shares Quorum's executor counts."""
-        account = book.accounts.get(venue_of(key))
+        account = book.accounts.get(venue_of(instrument_id))
         if account is None or account.kind == "own":
             return False
-        for progress in self._newest(PROGRESS, book.name):
+        for progress in self._latest_events(PROGRESS, book.name):
             if isinstance(progress, JournalProcessed) and progress.key == book.name:
-                return progress.positions is None or key in progress.positions
-        return True
+                return progress.positions is None or instrument_id in progress.positions  # None: too many
+        return True  # without a report, assume that it does
 
-    def _agrees(self, book: Book, key: str, since: int) -> bool:
-        for report in self._newest(EXECUTORS, book.name):
-            if isinstance(report, ExecutorReported) and report.venue == venue_of(key):
+    def _broker_confirms_position(self, book: Book, instrument_id: str, since: int) -> bool:
+        """Return whether the broker's count of shares around `since` equals the book's: then there was no split."""
+        for report in self._latest_events(EXECUTORS, book.name):
+            if isinstance(report, ExecutorReported) and report.venue == venue_of(instrument_id):
                 # Brokers book a split before the open, so the last regular count before the price is good enough.
                 is_confirmed = since - RECONCILE_NS < report.counted_at <= report.observed_at - CONFIRMED_NS
-                is_held = f" {key}" in report.left  # the desk lists no positions if it has many
-                return is_confirmed and is_held and (report.only_bans_entries or not report.problem)
+                has_position = f" {instrument_id}" in report.left  # the desk lists no positions if it has many
+                return is_confirmed and has_position and (report.only_bans_entries or not report.problem)
         return False

@@ -1,12 +1,14 @@
 """A book's paper account: the simulated exchange, driven by the book's journal and the orders that followed from it.
 
-Uses neither clock nor Kafka. An entry is processed once all orders up to it have arrived, as counted by the desk, and
-each order right after the entry that caused it, as in `replay.engine`. Duplicates are ignored. So the answers depend
+Uses neither clock nor Kafka. A record is processed once all orders up to it have arrived, as counted by the desk, and
+each order right after the record that caused it, as in `replay.engine`. Duplicates are ignored. So the answers depend
 only on journal and orders, never on arrival order, and reprocessing repeats them.
 
 An order reaches the venue no earlier than its record's Kafka timestamp: a desk that was down or behind trades at the
 prices since then. But the cancel of an entry counts from an operator's command at the latest, so a book that was paused
 during an outage opens nothing when it comes back.
+
+A *row* is a market event. An *answer* is what the exchange sends back: a fill, another order event, or funding.
 
 Unlike in a replay, a fill observed at the time of the row that shows it (a stop in a bar) is journaled after that
 row, not before it. The fills that follow from either journal are exact.
@@ -50,19 +52,19 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.progress import part_key, processed
-from quorum.streams.workers.paper.rebuild import exchange_of
+from quorum.streams.workers.paper.rebuild import rebuild_exchange
 
 Order = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
-"""Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
+"""Maximum number of records kept while the desk is behind. Later ones are read again once it catches up."""
 MAX_UNSEEN_ROWS = 1_000
 """Maximum number of market events buffered while the simulated exchange has no working orders.
 
 Any other kind of journal record also flushes the buffer to the exchange.
 """
 COMPRESSION = 1
-PART = "executor"
+PROGRESS_SOURCE = "executor"
 
 
 class Offsets(msgspec.Struct, frozen=True):
@@ -82,10 +84,13 @@ class PaperState(msgspec.Struct, frozen=True):
     settings: str
     exchange: bytes
     orders: int
+    """The number of orders and cancels that the exchange has processed."""
     desk_seq: int
     desk_orders: int
     held: list[bytes]
+    """The encoded answers that wait for their time."""
     produced: list[str]
+    """The ids of published answers that the exchange has yet to generate again."""
     offsets: Offsets
     ended: list[str] = []
     unbooked: dict[str, int] = {}
@@ -112,29 +117,34 @@ class PaperBook:
         if book is not None:
             self._apply_settings(book)
         self.seq = 0
-        """Sequence number of the last entry that the exchange has processed."""
+        """Sequence number of the last record that the exchange has processed."""
         self.orders = 0
         """Number of orders and cancels that the exchange has processed."""
         self.offsets = Offsets()
         """Where to continue reading after a restore. Earlier records do not concern this state."""
         self.reread_from: int | None = None
-        """Offset of the first journal record that was skipped because too many entries were waiting."""
-        self._decisions: dict[int, tuple[int, Event]] = {}
+        """Offset of the first journal record that was skipped because too many records were waiting."""
+        self._settings_answers: dict[int, tuple[int, Event]] = {}
         """The desk's answers to settings changes, by the sequence number of the change."""
         self.now = 0
         """Latest journal time seen, in ns."""
         self._commanded_at = 0
         """Time of an operator's command on which the desk has yet to decide; 0 if there is none."""
-        self._desk_seq = self._desk_orders = 0
-        self._entries = deque[tuple[int, Event]]()
-        self._orders: dict[str, tuple[int, Order]] = {}
+        self._desk_seq = 0
+        self._desk_order_count = 0
+        self._waiting_records = deque[tuple[int, Event]]()
+        """Journal records that the exchange has not processed yet, each after its Kafka offset."""
+        self._waiting_orders: dict[str, tuple[int, Order]] = {}
+        """Orders that the exchange has not processed yet, by id, each after its Kafka offset."""
         self._pending_answers: list[tuple[int, int, Answer]] = []
+        """A heap of unpublished answers, each after its time and a serial number."""
         self._answer_count = 0
-        self._rows: list[Event] = []
+        self._unseen_rows: list[Event] = []
         """Market events up to `seq` that the exchange has not seen yet, because no order needs them."""
-        self._rows_ahead = 0
-        self._produced: set[str] = set()
-        self._ended: set[str] = set()
+        self._rows_shown_early = 0
+        """The number of market events that the exchange has seen before the journal had them."""
+        self._produced_ids: set[str] = set()
+        self._ended_orders: set[str] = set()
         """Orders whose last answer was already produced, and has not been generated again since."""
         self.unbooked: dict[str, int] = {}
         """Checksums of the exchange's answers that the journal has not shown yet, by id."""
@@ -145,19 +155,19 @@ class PaperBook:
 
     def _apply_settings(self, book: Book) -> None:
         """Switch to these settings, keeping the exchange's state."""
-        before = self._exchange
+        old_exchange = self._exchange
         self._exchange = SimulatedExchange(book)
-        if before is not None:
-            self._exchange.restore(before.snapshot())
+        if old_exchange is not None:
+            self._exchange.restore(old_exchange.snapshot())
         self._settings = settings_of(book)
         self._has_accounts = bool(book.accounts)
-        self._instruments = tuple(instrument.id for instrument in book.instruments)
+        self._instrument_ids = tuple(instrument.id for instrument in book.instruments)
 
     @property
-    def _is_real(self) -> bool:
+    def _has_real_executor(self) -> bool:
         return self._is_live and (self._has_accounts or self.has_own_executor)
 
-    def _note_executor(self, record: Event) -> None:
+    def _detect_own_executor(self, record: Event) -> None:
         """Stop answering for good if a record shows that another executor trades the book."""
         if self._is_live and not self.has_own_executor and shows_own_executor(record):
             self.has_own_executor = True
@@ -174,37 +184,47 @@ class PaperBook:
 
     # Inputs
 
-    def add_entry(self, offset: int, entry: Event) -> None:
-        """Add a journal record from the record at `offset`. Raises KafkaError if entries are missing."""
-        newest = self._entries[-1][1].seq if self._entries else self.seq
-        if entry.seq <= newest or self.reread_from is not None:
+    def add_record(self, offset: int, record: Event) -> None:
+        """Queue a journal record, read at Kafka's `offset`. Raises KafkaError if records before it are missing."""
+        last_seq = self.seq
+        if self._waiting_records:
+            _, last_record = self._waiting_records[-1]
+            last_seq = last_record.seq
+
+        # A duplicate is ignored. So is all that follows a skipped record, because it will be read again.
+        if record.seq <= last_seq or self.reread_from is not None:
             return
-        if entry.seq > newest + 1:
+        if record.seq > last_seq + 1:
             raise KafkaError(
-                f"book {self.name}: entries are missing between {newest} and {entry.seq}; run `quorum ops lake restore`"
+                f"book {self.name}: entries are missing between {last_seq} and {record.seq}; "
+                "run `quorum ops lake restore`"
             )
-        if len(self._entries) >= MAX_WAITING:
+
+        # While the desk is behind, memory is bounded by leaving further records in Kafka.
+        if len(self._waiting_records) >= MAX_WAITING:
             self.reread_from = offset
             return
-        self._entries.append((offset, entry))
-        self._note_executor(entry)
+        self._waiting_records.append((offset, record))
+        self._detect_own_executor(record)
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:
         """Add an order or a cancel from the record at `offset`, written at `sent_at`. Duplicates are ignored."""
-        if order.seq > self.seq and order.id not in self._orders:
-            late = replace(order, observed_at=sent_at) if sent_at > order.observed_at else order
-            self._orders[order.id] = offset, late
+        if order.seq > self.seq and order.id not in self._waiting_orders:
+            # A desk that was behind must not trade at prices from before it really sent the order.
+            if sent_at > order.observed_at:
+                order = replace(order, observed_at=sent_at)
+            self._waiting_orders[order.id] = offset, order
 
-    def add_decision(self, offset: int, answer: Event) -> None:
+    def add_settings_answer(self, offset: int, answer: Event) -> None:
         """Add the desk's answer to a settings change from the record at `offset`."""
         if answer.seq > self.seq:
-            self._decisions[answer.seq] = offset, answer
+            self._settings_answers[answer.seq] = offset, answer
 
-    def update_progress(self, processed: JournalProcessed | BookRunner) -> None:
+    def update_progress(self, progress: JournalProcessed | BookRunner) -> None:
         """Note the last journal record that the desk has processed, and its order count. Older reports are ignored."""
-        if processed.seq > self._desk_seq:
-            self._desk_seq = processed.seq
-            self._desk_orders = processed.orders
+        if progress.seq > self._desk_seq:
+            self._desk_seq = progress.seq
+            self._desk_order_count = progress.orders
 
     def advance_exchange(self, now: int, row: Event | None) -> None:
         """Advance the simulated exchange to `now`, in ns. If `row` is given, process that market event instead.
@@ -212,19 +232,19 @@ class PaperBook:
         The exchange then sees `row` before the desk does, as in a replay. The caller must journal nothing else before
         that event.
         """
-        self._process_rows()
+        self._show_unseen_rows()
         if row is None:
-            self._emit_due(now)
+            self._run_exchange_until(now)
         else:
-            self._rows.append(row)
-            self._process_rows()
-            self._rows_ahead += 1
+            self._unseen_rows.append(row)
+            self._show_unseen_rows()
+            self._rows_shown_early += 1
         self.now = max(self.now, now)
 
     @property
     def needs_reread(self) -> bool:
-        """Return whether the journal must be read again: entries were skipped on a full queue, which is now empty."""
-        return self.reread_from is not None and not self._entries
+        """Return whether the journal must be read again: records were skipped on a full queue, which is now empty."""
+        return self.reread_from is not None and not self._waiting_records
 
     # Processing
 
@@ -235,182 +255,221 @@ class PaperBook:
         """
         if self.has_unexpected_orders:
             raise KafkaError(
-                f"book {self.name}: {self._arrived} orders up to record {self._desk_seq}, but the desk reported "
-                f"{self._desk_orders}; check that desk and executor use the same journal"
+                f"book {self.name}: {self._arrived_order_count} orders up to record {self._desk_seq}, "
+                f"but the desk reported {self._desk_order_count}; check that desk and executor use the same journal"
             )
-        if self._entries and self._desk_seq > self.seq and self._arrived == self._desk_orders:
-            self._process([order for _, order in self._orders.values() if order.seq <= self._desk_seq])
-            if self._rows and (self.exchange.working or len(self._rows) > MAX_UNSEEN_ROWS):
-                self._process_rows()
+
+        if self._waiting_records and self._desk_seq > self.seq and self._arrived_order_count == self._desk_order_count:
+            self._process_records([order for _, order in self._waiting_orders.values() if order.seq <= self._desk_seq])
+
+            # Market events can wait while no order could fill, because showing them in bulk is cheaper.
+            if self._unseen_rows and (self.exchange.working or len(self._unseen_rows) > MAX_UNSEEN_ROWS):
+                self._show_unseen_rows()
 
     @property
     def is_missing_orders(self) -> bool:
         """Return whether the desk has reported orders that have not arrived."""
-        return self._arrived < self._desk_orders
+        return self._arrived_order_count < self._desk_order_count
 
     @property
-    def is_missing_decision(self) -> bool:
-        """Return whether the next entry is a settings change whose answer the desk has sent, but is not here."""
-        entry = self._entries[0][1] if self._entries else None
-        return type(entry) is BookChangeRequested and entry.seq <= self._desk_seq and entry.seq not in self._decisions
+    def is_missing_settings_answer(self) -> bool:
+        """Return whether the next record is a settings change that the desk has answered, and the answer is missing."""
+        if not self._waiting_records:
+            return False
+        _, record = self._waiting_records[0]
+        return (
+            type(record) is BookChangeRequested
+            and record.seq <= self._desk_seq
+            and record.seq not in self._settings_answers
+        )
 
     @property
     def has_unexpected_orders(self) -> bool:
         """Return whether more orders have arrived than the desk has reported."""
-        return self._desk_seq > self.seq and self._arrived > self._desk_orders
+        return self._desk_seq > self.seq and self._arrived_order_count > self._desk_order_count
 
     @property
-    def _arrived(self) -> int:
-        if not self._orders:
+    def _arrived_order_count(self) -> int:
+        """How many of the orders up to the desk's last reported record have arrived, processed or not."""
+        if not self._waiting_orders:
             return self.orders
-        return self.orders + sum(order.seq <= self._desk_seq for _, order in self._orders.values())
+        return self.orders + sum(order.seq <= self._desk_seq for _, order in self._waiting_orders.values())
 
-    def drop_unexpected_orders(self, decided: Iterable[str]) -> list[str]:
+    def drop_unexpected_orders(self, decided_ids: Iterable[str]) -> list[str]:
         """Drop the waiting orders that the desk did not decide, and return their ids."""
-        expected = set(decided)
-        due = [name for name, (_, order) in self._orders.items() if order.seq <= self._desk_seq]
-        unexpected = [name for name in due if name not in expected]
-        for name in unexpected:
-            del self._orders[name]
-        return unexpected
+        expected_ids = set(decided_ids)
+        arrived_ids = [id for id, (_, order) in self._waiting_orders.items() if order.seq <= self._desk_seq]
+        unexpected_ids = [id for id in arrived_ids if id not in expected_ids]
+        for id in unexpected_ids:
+            del self._waiting_orders[id]
+        return unexpected_ids
 
-    def missing_orders(self, orders: Iterable[Order]) -> list[Order]:
+    def missing_orders(self, desk_orders: Iterable[Order]) -> list[Order]:
         """Return the desk's orders that should have arrived and have not."""
-        return [each for each in orders if self.seq < each.seq <= self._desk_seq and each.id not in self._orders]
+        return [
+            order
+            for order in desk_orders
+            if self.seq < order.seq <= self._desk_seq and order.id not in self._waiting_orders
+        ]
 
-    def _process(self, due: Iterable[Order]) -> None:
-        orders: dict[int, list[Order]] = {}
-        for order in due:
-            orders.setdefault(order.seq, []).append(order)
-        while self._entries and self._entries[0][1].seq <= self._desk_seq:
-            entry = self._entries[0][1]
-            if type(entry) is BookChangeRequested and entry.seq not in self._decisions:
-                break  # the desk's answer is still on its way
-            self._entries.popleft()
-            if type(entry) is BookChangeRequested:
-                self._process_rows()
-                self._follow_decision(entry.seq)
-            elif type(entry) in MARKET_EVENTS and self._rows_ahead:
-                self._rows_ahead -= 1
-            elif type(entry) in MARKET_EVENTS:
-                self._rows.append(entry)
+    def _process_records(self, orders: Iterable[Order]) -> None:
+        """Run the exchange over the waiting records that the desk has processed, each followed by its `orders`."""
+        orders_by_seq: dict[int, list[Order]] = {}
+        for order in orders:
+            orders_by_seq.setdefault(order.seq, []).append(order)
+
+        while self._waiting_records:
+            _, record = self._waiting_records[0]
+            if record.seq > self._desk_seq:
+                break
+            if type(record) is BookChangeRequested and record.seq not in self._settings_answers:
+                break  # the desk may accept or refuse the change, and its answer is still on its way
+            self._waiting_records.popleft()
+
+            if type(record) is BookChangeRequested:
+                self._show_unseen_rows()  # they still fall under the old settings
+                self._apply_settings_answer(record.seq)
+            elif type(record) not in MARKET_EVENTS:
+                self._apply_record(record)
+            elif self._rows_shown_early:  # by `advance_exchange`
+                self._rows_shown_early -= 1
             else:
-                self._follow_entry(entry)
-            self.seq = entry.seq
-            self.now = entry.observed_at
-            if entry.seq in orders:
-                self._process_rows()
-                self._execute(orders.pop(entry.seq))
-            self._follow_commands(entry)
+                self._unseen_rows.append(record)
+            self.seq = record.seq
+            self.now = record.observed_at
 
-    def _follow_commands(self, entry: Event) -> None:
-        """Let the cancels of entries count from a command, up to the clock entry at which the desk acts on it."""
-        if isinstance(entry, Command):
-            self._commanded_at = entry.observed_at
+            # An order must meet the prices that the desk saw when it decided.
+            if record.seq in orders_by_seq:
+                self._show_unseen_rows()
+                self._execute(orders_by_seq.pop(record.seq))
+            self._backdate_cancels(record)
+
+    def _backdate_cancels(self, record: Event) -> None:
+        """Date the cancels of entry orders back to an operator's command, until the desk has acted on that command.
+
+        So a book that was paused while its desk was down opens nothing when the desk catches up.
+        """
+        if isinstance(record, Command):
+            self._commanded_at = record.observed_at
         if self._commanded_at and self._exchange:
             self._exchange.hasten_cancels(self._commanded_at)
-        if type(entry) is ClockTicked:
+        if type(record) is ClockTicked:  # the desk acts on commands at the next clock event
             self._commanded_at = 0
 
-    def _follow_entry(self, entry: Event) -> None:
-        self._process_rows()
-        self._emit_due(entry.observed_at)
-        if type(entry) is FundingSettled:
-            self._queue_answers(self.exchange.on_funding(entry))
-        elif isinstance(entry, Answer) and not self._is_real:
-            self._knows_unbooked |= entry.id in self.unbooked
-            self.has_diverged |= self._knows_unbooked and self.unbooked.pop(entry.id, None) != _checksum(entry)
+    def _apply_record(self, record: Event) -> None:
+        """Run the exchange up to a record that is not market data. Then charge its funding, or verify its answer."""
+        self._show_unseen_rows()
+        self._run_exchange_until(record.observed_at)
 
-    def _follow_decision(self, seq: int) -> None:
-        _, answer = self._decisions.pop(seq)
+        if type(record) is FundingSettled:
+            self._queue_answers(self.exchange.on_funding(record))
+        elif isinstance(record, Answer) and not self._has_real_executor:
+            # An older version saved no checksums, so checking begins at the first answer that has one.
+            if record.id in self.unbooked:
+                self._knows_unbooked = True
+
+            # If the book has booked an answer that this exchange did not give, their positions may differ.
+            if self._knows_unbooked and self.unbooked.pop(record.id, None) != _checksum(record):
+                self.has_diverged = True
+
+    def _apply_settings_answer(self, seq: int) -> None:
+        _, answer = self._settings_answers.pop(seq)
         if isinstance(answer, BookChanged):
             self._apply_settings(book_of(answer.settings))
 
     def _execute(self, orders: Iterable[Order]) -> None:
+        """Send waiting orders to the simulated exchange. Those of a book with a real executor are only counted."""
         for order in orders:
-            if isinstance(order, CorporateActionApplied) and not self._is_real:
-                self._queue_answers(self.exchange.on_action(order))
-            elif not (self._is_real or isinstance(order, ReleaseRequested)):  # only a real book writes off
-                submit = isinstance(order, OrderRequested)
-                self._queue_answers(self.exchange.submit(order) if submit else self.exchange.cancel(order))  # type: ignore[arg-type]
-            del self._orders[order.id]
+            if not self._has_real_executor:
+                # A `ReleaseRequested` is left out, because only a real book writes a position off.
+                if isinstance(order, CorporateActionApplied):
+                    self._queue_answers(self.exchange.on_action(order))
+                elif isinstance(order, OrderRequested):
+                    self._queue_answers(self.exchange.submit(order))
+                elif not isinstance(order, ReleaseRequested):
+                    self._queue_answers(self.exchange.cancel(order))
+            del self._waiting_orders[order.id]
             self.orders += 1
 
-    def _process_rows(self) -> None:
+    def _show_unseen_rows(self) -> None:
         """Show the exchange the market events that it has not seen, and emit the answers that fall due in between."""
-        rows = self._relevant_rows(self._rows) if self._rows else []
-        self._rows = []
+        rows = self._relevant_rows(self._unseen_rows) if self._unseen_rows else []
+        self._unseen_rows = []
         if not rows:
             return
+
         exchange = self.exchange
-        frame = Frame.of_events(rows, self._instruments)
+        frame = Frame.of_events(rows, self._instrument_ids)
         times = frame.observed_at
-        lo = 0
-        n = len(rows)
-        while lo < n:
-            self._emit_due(int(times[lo]))
-            end = n if exchange.due > times[-1] else int(times.searchsorted(exchange.due, "left"))
-            stop = exchange.next_touch(frame, lo, end)
-            if stop > lo:
-                exchange.absorb(frame, lo, stop)
-            if stop < end:
-                self._queue_answers(exchange.on_row(frame, stop))
-                stop += 1
-            lo = stop
+        start = 0
+        row_count = len(rows)
+        while start < row_count:
+            self._run_exchange_until(int(times[start]))
+
+            # Go no further than the exchange's next timer, such as the arrival or the expiry of an order.
+            end = row_count if exchange.due > times[-1] else int(times.searchsorted(exchange.due, "left"))
+
+            # Rows that reach no order are absorbed in bulk. The first one that does is matched by itself.
+            touch = exchange.next_touch(frame, start, end)
+            if touch > start:
+                exchange.absorb(frame, start, touch)
+            if touch < end:
+                self._queue_answers(exchange.on_row(frame, touch))
+                touch += 1
+            start = touch
 
     def _relevant_rows(self, rows: Sequence[Event]) -> list[Event]:
-        """Drop rows that no order needs: for an instrument without orders, the exchange keeps only the last price.
+        """Return the market events that the exchange needs, in journal order. No order arrives between them."""
+        instruments_with_orders = self.exchange.asked
+        instrument_ids = self._instrument_ids
+        rows_for_orders = [row for row in rows if row.key in instruments_with_orders]
 
-        It also keeps which kind of row fills orders. A quote resets both, and of consecutive trades the first and the
-        last decide. No order arrives while these rows are processed.
-        """
-        with_orders = self.exchange.asked
-        instruments = self._instruments
-        relevant = [row for row in rows if row.key in with_orders]
-        quotes: dict[str, Event] = {}
-        since_quote: dict[str, list[Event]] = {}
-        for row in (row for row in rows if row.key not in with_orders and row.key in instruments):
-            kept = since_quote.setdefault(row.key, [])
+        # Of an instrument without orders, the exchange keeps only the last price and which kind of row fills orders.
+        # A quote resets both, and of consecutive trades only the first and the last matter.
+        last_quotes: dict[str, Event] = {}
+        rows_since_quote: dict[str, list[Event]] = {}
+        for row in rows:
+            if row.key in instruments_with_orders or row.key not in instrument_ids:
+                continue
+            later_rows = rows_since_quote.setdefault(row.key, [])
             if type(row) is QuoteTicked:
-                quotes[row.key] = row
-                kept.clear()
-            elif len(kept) > 1 and type(row) is type(kept[-1]) is type(kept[-2]) is TradeTicked:
-                kept[-1] = row
+                last_quotes[row.key] = row
+                later_rows.clear()
+            elif len(later_rows) > 1 and type(row) is type(later_rows[-1]) is type(later_rows[-2]) is TradeTicked:
+                later_rows[-1] = row
             else:
-                kept.append(row)
-        return (
-            sorted(chain(relevant, quotes.values(), *since_quote.values()), key=attrgetter("seq"))
-            if since_quote
-            else relevant
-        )
+                later_rows.append(row)
 
-    def _emit_due(self, now: int) -> None:
-        """Emit all answers due by `now`."""
+        if not rows_since_quote:
+            return rows_for_orders
+        return sorted(chain(rows_for_orders, last_quotes.values(), *rows_since_quote.values()), key=attrgetter("seq"))
+
+    def _run_exchange_until(self, now: int) -> None:
+        """Fire the exchange's timers up to `now`, and queue the answers."""
         while self.exchange.due <= now:
             self._queue_answers(self.exchange.on_time(self.exchange.due))
 
     def _queue_answers(self, answers: Iterable[Event]) -> None:
-        """Hold answers back until their time, except those already produced."""
+        """Queue the exchange's answers for release at their time, unless they were published before a restart."""
         for answer in cast("Iterable[Answer]", answers):
-            if self._is_real:  # a real account earns no simulated interest
+            if self._has_real_executor:  # a real account earns no simulated interest
                 continue
             self.unbooked[answer.id] = _checksum(answer)
-            if self._is_new(answer):
+            if self._claim_answer(answer):
                 self._answer_count += 1
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 
-    def _is_new(self, answer: Answer) -> bool:
-        """Return whether an answer still has to be produced.
+    def _claim_answer(self, answer: Answer) -> bool:
+        """Return True if an answer still has to be published. If it already was, tick it off and return False."""
+        if answer.id in self._produced_ids:
+            self._produced_ids.remove(answer.id)
+            if isinstance(answer, OrderAnswer) and ends_order(answer):
+                self._ended_orders.discard(answer.order)
+            return False
 
-        An order that has ended is never answered again, even if it would trade differently now: a lost order that is
-        derived again does not carry its original delay.
-        """
-        if answer.id not in self._produced:
-            return isinstance(answer, FundingPaid) or answer.order not in self._ended
-        self._produced.remove(answer.id)
-        if isinstance(answer, OrderAnswer) and ends_order(answer):
-            self._ended.discard(answer.order)
-        return False
+        # An order whose end was published is never answered again, even if it would trade differently now: a lost
+        # order that is derived again does not carry its original delay.
+        return isinstance(answer, FundingPaid) or answer.order not in self._ended_orders
 
     # Outputs
 
@@ -429,7 +488,7 @@ class PaperBook:
             self.name,
             self.seq,
             self.now,
-            part=PART,
+            part=PROGRESS_SOURCE,
             cause=cause,
             due=self.exchange.due,
             orders=self._answer_count,
@@ -442,28 +501,37 @@ class PaperBook:
         An alert is not used, because the topic `alerts` is shared with books that trade real money.
         """
         fields = {"about": "order", "text": printable(text)[:MAX_NOTE_CHARS], "advice": advice}
-        return derived_event(DifferenceFound, cause, f"{self.name}/{PART}", 0, book=self.name, at=now, **fields)
+        return derived_event(
+            DifferenceFound, cause, f"{self.name}/{PROGRESS_SOURCE}", 0, book=self.name, at=now, **fields
+        )
 
-    def given_up(self, error: Exception, now: int) -> DifferenceFound:
+    def halt_after_failure(self, error: Exception, now: int) -> DifferenceFound:
         """Return the event that halts a book whose paper account has failed and executes nothing until a restart."""
         text = f"paper orders are no longer executed: {error}"
         return self.difference(f"{self.seq}/stopped", text, "Restart the executor.", now)
 
     def release(self, now: int) -> list[Answer]:
         """Remove and return the pending fills and other order events that are due by `now`, in ns, in order of time."""
-        ready: list[Answer] = []
+        due_answers: list[Answer] = []
         while self.due <= now:
-            ready.append(heappop(self._pending_answers)[2])
-        return ready
+            _, _, answer = heappop(self._pending_answers)
+            due_answers.append(answer)
+        return due_answers
 
     def mark_produced(self, produced: Sequence[Answer]) -> None:
         """Register the fills and other order events published since the snapshot, so that they are not repeated."""
         for answer in produced:
-            self._note_executor(answer)
-        self._produced.update(answer.id for answer in produced)
-        self._ended.update(each.order for each in produced if isinstance(each, OrderAnswer) and ends_order(each))
+            self._detect_own_executor(answer)
+        self._produced_ids.update(answer.id for answer in produced)
+        self._ended_orders.update(
+            answer.order for answer in produced if isinstance(answer, OrderAnswer) and ends_order(answer)
+        )
+
+        # Some of them were still pending in the snapshot. A sorted list is a valid heap.
         self._pending_answers = [
-            place for place in sorted(self._pending_answers, key=itemgetter(0, 1)) if self._is_new(place[2])
+            (due_at, number, answer)
+            for due_at, number, answer in sorted(self._pending_answers, key=itemgetter(0, 1))
+            if self._claim_answer(answer)
         ]
 
     # Snapshots
@@ -474,34 +542,43 @@ class PaperBook:
         These are `next_offsets`, up to which the topics were read, moved back to any records still waiting to be
         processed.
         """
-        next_offsets = Offsets(*map(max, astuple(next_offsets), astuple(self.offsets)))  # other books may be behind
-        journal = next_offsets.journal if self.reread_from is None else self.reread_from
+        # The shared reader may be further back than this account, because another book needed older records.
+        next_offsets = Offsets(*map(max, astuple(next_offsets), astuple(self.offsets)))
+
+        if self._waiting_records:
+            journal_offset, _ = self._waiting_records[0]
+        elif self.reread_from is not None:
+            journal_offset = self.reread_from
+        else:
+            journal_offset = next_offsets.journal
+
         return Offsets(
-            journal=self._entries[0][0] if self._entries else journal,
-            orders=min((offset for offset, _ in self._orders.values()), default=next_offsets.orders),
+            journal=journal_offset,
+            orders=min((offset for offset, _ in self._waiting_orders.values()), default=next_offsets.orders),
             progress=next_offsets.progress,
-            books=min((offset for offset, _ in self._decisions.values()), default=next_offsets.books),
+            books=min((offset for offset, _ in self._settings_answers.values()), default=next_offsets.books),
             fills=next_offsets.fills,
         )
 
     def saved(self, next_offsets: Offsets) -> AccountSaved:
         """Return the state as an event. `next_offsets` is how far the topics were read; waiting records are reread."""
-        self._process_rows()
+        self._show_unseen_rows()
         state = PaperState(
             settings=self._settings,
             exchange=self.exchange.snapshot(),
             orders=self.orders,
             desk_seq=self._desk_seq,
-            desk_orders=self._desk_orders,
+            desk_orders=self._desk_order_count,
             held=[encode(answer) for _, _, answer in sorted(self._pending_answers, key=itemgetter(0, 1))],
-            produced=sorted(self._produced),
-            ended=sorted(self._ended),
+            produced=sorted(self._produced_ids),
+            ended=sorted(self._ended_orders),
             commanded_at=self._commanded_at,
             has_own_executor=self.has_own_executor,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._knows_unbooked,
             offsets=self.resume_offsets(next_offsets),
         )
+
         data = zlib.compress(msgspec.msgpack.encode(state), COMPRESSION)
         fields = {"key": snapshot_key(self.name), "seq": self.seq}
         fields |= {"state": data, "state_sha256": sha256(data).hexdigest()}
@@ -518,53 +595,59 @@ class PaperBook:
             exchange.restore(state.exchange)
         except msgspec.MsgspecError, BookError, ValueError, zlib.error:
             return False
-        self._exchange = None
+
+        self._exchange = None  # so that the new settings take over no old state
         self._apply_settings(book)
         self._exchange = exchange
+
         self.seq = saved.seq
         self.now = saved.observed_at
         self.orders = state.orders
         self._desk_seq = state.desk_seq
-        self._desk_orders = state.desk_orders
-        held = cast("Iterable[Answer]", map(decode_trusted, state.held))
-        self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
+        self._desk_order_count = state.desk_orders
+        pending_answers = cast("Iterable[Answer]", map(decode_trusted, state.held))
+        self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(pending_answers)]
         self._answer_count = len(state.held)
-        self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
+
+        # An older version saved no checksums.
+        self.unbooked = state.unbooked or {answer.id: _checksum(answer) for _, _, answer in self._pending_answers}
         self._knows_unbooked = state.knows_unbooked
-        self._produced = set(state.produced)
-        self._ended = set(state.ended)
+        self._produced_ids = set(state.produced)
+        self._ended_orders = set(state.ended)
         self.offsets = state.offsets
         self._commanded_at = state.commanded_at
         self.has_own_executor = state.has_own_executor
         return True
 
-    def rebuild(self, host: BookRunner, orders: Mapping[str, OrderRequested], now: int) -> None:
+    def rebuild(self, runner: BookRunner, open_orders: Mapping[str, OrderRequested], now: int) -> None:
         """Rebuild the paper account from the desk's cash and positions. The desk must have booked all fills so far.
 
-        `orders` are the open orders, by id. Raises KafkaError if the book has stopped.
+        `open_orders` are by id. Raises KafkaError if the book has stopped.
         """
-        desk = host.running.desk
-        if desk is None or host.failure is not None:
+        desk = runner.running.desk
+        if desk is None or runner.failure is not None:
             raise KafkaError(f"book {self.name}: its account cannot be rebuilt while the book is stopped")
+
         self._apply_settings(desk.book)
-        self.seq = host.seq
-        self.now = host.now
-        self.orders = host.orders
-        self._desk_seq = host.seq
-        self._desk_orders = host.orders
-        self.has_own_executor |= bool(host.running.desk and host.running.desk.has_outside_executor)
-        if not self._is_real:
-            snapshot, canceled = exchange_of(desk, orders, now)
+        self.seq = runner.seq
+        self.now = runner.now
+        self.orders = runner.orders
+        self._desk_seq = runner.seq
+        self._desk_order_count = runner.orders
+        self.has_own_executor |= desk.has_outside_executor
+
+        if not self._has_real_executor:
+            snapshot, canceled = rebuild_exchange(desk, open_orders, now)
             self.exchange.restore(snapshot)
             self._queue_answers(canceled)
 
 
 def _checksum(answer: Answer) -> int:
     """Return a checksum of what an answer does to an account. Its times are left out: the sequencer may change them."""
-    terms = (getattr(answer, name, "") for name in ("order", "quantity", "price", "fee", "amount"))
-    return zlib.crc32(msgspec.json.encode([type(answer).__name__, *terms]))
+    values = (getattr(answer, name, "") for name in ("order", "quantity", "price", "fee", "amount"))
+    return zlib.crc32(msgspec.json.encode([type(answer).__name__, *values]))
 
 
 def snapshot_key(book: str) -> str:
     """Return the key of the executor's states and progress for a book."""
-    return part_key(book, PART)
+    return part_key(book, PROGRESS_SOURCE)

@@ -12,7 +12,7 @@ journal lacks entries that the account reflects, or has an answer that the accou
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
-from typing import cast
+from typing import NamedTuple, cast
 
 from confluent_kafka import Message, TopicPartition
 from msgspec.structs import astuple, replace
@@ -44,7 +44,7 @@ from quorum.streams.transports.kafka.transactions import open_transactions, tran
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
-from quorum.streams.workers.paper.rebuild import orders_in
+from quorum.streams.workers.paper.rebuild import working_orders_of
 
 SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
@@ -61,6 +61,13 @@ Older reports are not needed, because each replaces the earlier ones.
 _TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
 """In the order of the fields of `Offsets`."""
 log = getLogger("quorum.executor")
+
+
+class _Bounds(NamedTuple):
+    """The first offset of a partition, and the offset after its last record."""
+
+    start: int
+    end: int
 
 
 class PaperExecutor(WorkerService):
@@ -86,13 +93,13 @@ class PaperExecutor(WorkerService):
         self._preset_books = {book.name: book for book in books if partition_of(book.name) == partition}
         self.books = {name: PaperBook(name, book) for name, book in self._preset_books.items()}
         """The accounts by book name."""
-        self._topics = {kafka.name(topic): topic for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS)}
+        self._topic_by_full_name = {kafka.name(topic): topic for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS)}
         self._new_books: set[str] = set()
         """Books without a journal record so far."""
         self._retired: set[str] = set()
         self._next_offsets: dict[str, int] = {}
         self._is_behind = False
-        self._awaited: dict[str, tuple[int, float]] = {}
+        self._silence_by_topic: dict[str, tuple[int, float]] = {}
         """By topic: its next offset, and the monotonic time since which books have waited for a record there."""
         self._fills_end = 0
         """Offset after the last fill read at the start or written since."""
@@ -106,7 +113,7 @@ class PaperExecutor(WorkerService):
         Raises if the cluster fails or another executor takes over.
         """
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
-        self._next_snapshot = time.monotonic() + self._snapshot_every_s
+        self._next_snapshot_s = time.monotonic() + self._snapshot_every_s
         self._new_books = set()
         self._retired = set()
         yield from self._recover()
@@ -115,10 +122,10 @@ class PaperExecutor(WorkerService):
         with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
             while True:
                 yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
-                self._turn()
+                self._poll_and_execute()
                 if diverged := [name for name, book in self.books.items() if book.has_diverged]:
                     yield from self._rebuild(diverged)
-        self._save()
+        self._save_snapshots()
         self._snapshots.finish()
 
     # Recovery
@@ -132,60 +139,81 @@ class PaperExecutor(WorkerService):
             await_commits(self._kafka, topic, self._partition)
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
+
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
-        for key, start in restore(self._kafka, self._partition, accounts, topic=ACCOUNTS).items():
-            if not accounts[key].seq:
-                accounts[key].offsets = Offsets(journal=start)
+        for key, journal_offset in restore(self._kafka, self._partition, accounts, topic=ACCOUNTS).items():
+            if not accounts[key].seq:  # it has no snapshot
+                accounts[key].offsets = Offsets(journal=journal_offset)
+
+        # If the topic of fills ends too early, answers that were on their way to the journal may be lost for good.
         bounds = self._bounds()
-        # Answers that were on their way to the journal may be lost for good.
-        cut = {
-            name for name, book in self.books.items() if book.unbooked and book.offsets.fills > bounds[PAPER_FILLS][1]
+        books_with_lost_fills = {
+            name for name, book in self.books.items() if book.unbooked and book.offsets.fills > bounds[PAPER_FILLS].end
         }
         for book in self.books.values():
             offsets = zip(_TOPICS, astuple(book.offsets), strict=True)
             book.offsets = Offsets(*(_resume_offset(topic, offset, bounds) for topic, offset in offsets))
-        self._fills_end = self._first_needed().fills
+
+        self._load_produced_answers()
+        if diverged := sorted(books_with_lost_fills.union(self._diverged_books())):
+            yield from self._rebuild(diverged)
+
+        earliest_offsets = self._earliest_offsets()
+        self._next_offsets = {topic: getattr(earliest_offsets, topic) for topic in self._topic_by_full_name.values()}
+
+    def _load_produced_answers(self) -> None:
+        """Read the answers published since each account's snapshot, so that the account does not repeat them."""
+        self._fills_end = self._earliest_offsets().fills
         produced: dict[str, list[Answer]] = {name: [] for name in self.books}
         for message in read_back(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
-            self._fills_end = cast("int", message.offset()) + 1
+            offset = cast("int", message.offset())
+            self._fills_end = offset + 1
             answer = read_trusted(message, Event)
-            owner = self.books.get(answer.book) if answer else None
-            if isinstance(answer, Answer) and owner is not None and self._fills_end > owner.offsets.fills:
-                produced[owner.name].append(answer)
+            book = self.books.get(answer.book) if answer else None
+            if isinstance(answer, Answer) and book is not None and offset >= book.offsets.fills:
+                produced[book.name].append(answer)
+
         for name, book in self.books.items():
             book.mark_produced(produced[name])
             log.info("book resumed", extra={"book": name, "seq": book.seq, "produced_since": len(produced[name])})
-        if diverged := sorted(cut.union(self._diverged())):
-            yield from self._rebuild(diverged)
-        self._next_offsets = {topic: getattr(self._first_needed(), topic) for topic in self._topics.values()}
 
-    def _bounds(self) -> dict[str, tuple[int, int]]:
-        furthest = map(max, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True))
-        places = [(topic, self._partition) for topic in _TOPICS]
-        reached = dict(zip(places, furthest, strict=False))  # nothing without books
-        return {topic: found for (topic, _), found in bounds_of(self._kafka, places, reached=reached).items()}
+    def _bounds(self) -> dict[str, _Bounds]:
+        """Return the range of offsets that this executor's partition has in each topic."""
+        furthest_offsets = map(max, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True))
+        partitions = [(topic, self._partition) for topic in _TOPICS]
+        reached = dict(zip(partitions, furthest_offsets, strict=False))  # nothing without books
+        bounds = bounds_of(self._kafka, partitions, reached=reached)
+        return {topic: _Bounds(start, end) for (topic, _), (start, end) in bounds.items()}
 
-    def _first_needed(self) -> Offsets:
+    def _earliest_offsets(self) -> Offsets:
         return Offsets(*map(min, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True)))
 
-    def _diverged(self) -> list[str]:
+    def _diverged_books(self) -> list[str]:
         """Return the books whose state, or the desk's progress since, reflects entries that the journal lacks."""
         kafka = self._kafka
         partition = self._partition
-        start = self._first_needed()
-        reported: set[tuple[str, int, int]] = set()
-        for message in read_back(kafka, PROGRESS, partition, start.progress) if self.books else ():
+        if not self.books:
+            return []
+        start = self._earliest_offsets()
+
+        # Collect the records that the desk has reported as processed since each account's snapshot.
+        unconfirmed: set[tuple[str, int, int]] = set()
+        for message in read_back(kafka, PROGRESS, partition, start.progress):
             progress = read_trusted(message, JournalProcessed)
             book = self.books.get(progress.key) if progress else None
             if progress and book and progress.seq > book.seq and cast("int", message.offset()) >= book.offsets.progress:
-                reported.add((book.name, progress.seq, progress.observed_at))
-        for message in read_back(kafka, JOURNAL, partition, start.journal) if reported else ():
-            reported.difference_update((each.book, each.seq, each.observed_at) for each in heads_of(message))
-        lacking = {name for name, _, _ in reported}
+                unconfirmed.add((book.name, progress.seq, progress.observed_at))
+
+        # Strike off those that the journal has. The time must match too, because a restored journal reuses numbers.
+        if unconfirmed:
+            for message in read_back(kafka, JOURNAL, partition, start.journal):
+                unconfirmed.difference_update((head.book, head.seq, head.observed_at) for head in heads_of(message))
+
+        books_ahead = {name for name, _, _ in unconfirmed}
         return [
             name
             for name, book in self.books.items()
-            if name in lacking or not is_in_journal(kafka, name, book.seq, book.now, book.offsets.journal)
+            if name in books_ahead or not is_in_journal(kafka, name, book.seq, book.now, book.offsets.journal)
         ]
 
     def _rebuild(self, names: Sequence[str]) -> Turns:
@@ -195,46 +223,67 @@ class PaperExecutor(WorkerService):
         log.warning("topics were restored; accounts are rebuilt once the journal has all fills", extra={"books": names})
         while self._has_unjournaled_fills():
             yield JOURNAL_POLL_S
-        # Before the journal is read: all that these offsets skip follows from entries that the new accounts reflect.
+
+        # The ends are taken before the journal is read, so that the new accounts reflect all that they skip.
         bounds = self._bounds()
-        ends = replace(Offsets(*(bounds[topic][1] for topic in _TOPICS)), fills=self._fills_end)
-        hosts = {name: BookRunner(name, self._preset_books.get(name)) for name in names}
-        starts = restore(kafka, partition, hosts)
-        sent = list(read_events(kafka, ORDERS, partition, OrderRequested))
-        answers = (each for each in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(each, OrderAnswer))
+        end_offsets = replace(Offsets(*(bounds[topic].end for topic in _TOPICS)), fills=self._fills_end)
+
+        runners = {name: BookRunner(name, self._preset_books.get(name)) for name in names}
+        journal_offsets = restore(kafka, partition, runners)
+        sent_orders = list(read_events(kafka, ORDERS, partition, OrderRequested))
+        answers = (
+            event for event in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(event, OrderAnswer)
+        )
         has_ended = {answer.order: ends_order(answer) for answer in answers}
-        for name, host in hosts.items():
-            requests = {order.id: order for order in sent if order.book == name} | self._requests(host, starts[name])
-            working = orders_in(host.running.desk) if host.running.desk else {}
-            if working.keys() - requests.keys():  # `orders` ends before the desk's state
-                early = BookRunner(name, self._preset_books.get(name))
-                start = restore(kafka, partition, {name: early}, 0, since_upgrade=True)[name]
-                requests |= {id: order for id, order in self._requests(early, start).items() if id in working}
+
+        for name, runner in runners.items():
+            requests = {order.id: order for order in sent_orders if order.book == name} | self._derive_order_requests(
+                runner, journal_offsets[name]
+            )
+            working = working_orders_of(runner.running.desk) if runner.running.desk else {}
+
+            # The topic of orders lacks some that still work, so derive them from an earlier state of the desk.
+            if working.keys() - requests.keys():
+                early_runner = BookRunner(name, self._preset_books.get(name))
+                early_offset = restore(kafka, partition, {name: early_runner}, 0, since_upgrade=True)[name]
+                requests |= {
+                    id: order
+                    for id, order in self._derive_order_requests(early_runner, early_offset).items()
+                    if id in working
+                }
+
             # An order without any answer is open only if it is working or recent: other answers have been lost.
-            orders = {
-                id: order
-                for id, order in requests.items()
-                if not has_ended.get(id, id not in working and order.seq <= self.books[name].seq)
-            }
+            open_orders = {}
+            for id, order in requests.items():
+                is_working_or_recent = id in working or order.seq > self.books[name].seq
+                is_open = not has_ended[id] if id in has_ended else is_working_or_recent
+                if is_open:
+                    open_orders[id] = order
+
             book = self._new_book(name)
             book.has_own_executor = self.books[name].has_own_executor
-            book.offsets = ends
+            book.offsets = end_offsets
             self.books[name] = book
             try:
-                book.rebuild(host, orders, self._clock())
+                book.rebuild(runner, open_orders, self._clock())
             except KafkaError as error:
                 self._give_up(book, error)
             else:
                 log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
-        self._next_snapshot = 0.0
+        self._next_snapshot_s = 0.0  # save the new accounts at once
 
-    def _requests(self, host: BookRunner, offset: int) -> dict[str, OrderRequested]:
-        return {each.id: each for each in self._events_from(host, offset) if isinstance(each, OrderRequested)}
+    def _derive_order_requests(self, runner: BookRunner, offset: int) -> dict[str, OrderRequested]:
+        return {event.id: event for event in self._events_from(runner, offset) if isinstance(event, OrderRequested)}
 
     def _has_unjournaled_fills(self) -> bool:
-        """Return whether the journal lacks a fill. Offsets alone do not show it, because not each has a record."""
-        read = newest_position(self._kafka, self._partition).offsets.get(PAPER_FILLS, {}).get(str(self._partition), 0)
-        return read < self._fills_end and any(True for _ in read_back(self._kafka, PAPER_FILLS, self._partition, read))
+        """Return whether a published fill has yet to be copied to the journal."""
+        sequencer_offsets = newest_position(self._kafka, self._partition).offsets
+        next_offset = sequencer_offsets.get(PAPER_FILLS, {}).get(str(self._partition), 0)
+        if next_offset >= self._fills_end:
+            return False
+
+        # Transactions use up offsets that hold no record, so look for a real one.
+        return any(True for _ in read_back(self._kafka, PAPER_FILLS, self._partition, next_offset))
 
     def _new_book(self, name: str) -> PaperBook:
         preset = self._preset_books.get(name)  # only a rehearsal has one
@@ -242,61 +291,68 @@ class PaperExecutor(WorkerService):
 
     # One turn
 
-    def _turn(self) -> None:
+    def _poll_and_execute(self) -> None:
         """Process new records, and produce the answers that are due."""
-        due = min((book.due for book in self.books.values()), default=NEVER)
-        messages = self._reader.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S))
+        # Wait for records no longer than until the next answer is due.
+        next_due_at = min((book.due for book in self.books.values()), default=NEVER)
+        until_due_s = max((next_due_at - self._clock()) / NS_PER_S, 0.0)
+        messages = self._reader.poll(min(until_due_s, LONGEST_WAIT_S))
         self._is_behind = len(messages) >= MAX_RECORDS
         for message in messages:
-            self._process(message)
-        for book in list(self.books.values()):
+            self._route_record(message)
+
+        for book in list(self.books.values()):  # a copy, because a book that fails is removed
             if book.has_unexpected_orders:
                 self._drop_unexpected_orders(book)
             try:
                 book.advance()
             except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
                 self._give_up(book, error)
-        self._recover_lost(ORDERS, lambda book: book.is_missing_orders, self._restore_orders)
-        self._recover_lost(BOOKS, lambda book: book.is_missing_decision, self._restore_decisions)
-        self._release()
-        self._reread()
-        if time.monotonic() >= self._next_snapshot:
-            self._save()
 
-    def _process(self, message: Message) -> None:
-        topic = self._topics[cast("str", message.topic())]
+        self._derive_if_lost(ORDERS, lambda book: book.is_missing_orders, self._restore_orders)
+        self._derive_if_lost(BOOKS, lambda book: book.is_missing_settings_answer, self._restore_settings_answers)
+        self._publish_due_answers()
+        self._reread_skipped_records()
+        if time.monotonic() >= self._next_snapshot_s:
+            self._save_snapshots()
+
+    def _route_record(self, message: Message) -> None:
+        """Hand each event of a Kafka record to its book's account, according to the topic."""
+        topic = self._topic_by_full_name[cast("str", message.topic())]
         offset = cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
-        for event in _events(topic, message):
-            book = self._book_of(event, topic)
-            if book is None or offset < getattr(book.offsets, topic):
+
+        for event in _events_in(topic, message):
+            book = self._find_or_add_book(event, topic)
+            if book is None or offset < getattr(book.offsets, topic):  # retired, or already in its snapshot
                 continue
+
             if topic == JOURNAL:
                 try:
-                    book.add_entry(offset, event)
+                    book.add_record(offset, event)
                 except KafkaError as gap:
                     self._give_up(book, gap)
             elif topic == ORDERS:
                 book.add_order(offset, cast("Order", event), self._sent_at(message))
             elif topic == BOOKS:
-                book.add_decision(offset, event)
+                book.add_settings_answer(offset, event)
                 if isinstance(event, BookRetired):
                     self._retire(event.book)
             else:
                 book.update_progress(cast("JournalProcessed", event))
 
-    def _book_of(self, event: Event, topic: str) -> PaperBook | None:
-        """Return the book of a record; None if it has been retired.
-
-        An unknown book is added, since the desk's output may arrive before the book's first journal record. If that
-        entry is not the journal's first, the book is an old one that the newest journal record no longer lists.
-        """
+    def _find_or_add_book(self, event: Event, topic: str) -> PaperBook | None:
+        """Return the account of an event's book, and add one if the book is new. Return None if it is retired."""
         name = event.book
         if name in self._retired:
             return None
+
+        # The desk's output may arrive before the book's first journal record.
         if name not in self.books:
             self.books[name] = self._new_book(name)
             self._new_books.add(name)
+
+        # A new book starts at seq 1. Any other unknown book is an old one that the journal no longer lists.
         if topic == JOURNAL and name in self._new_books:
             self._new_books.remove(name)
             if event.seq > 1:
@@ -312,22 +368,27 @@ class PaperExecutor(WorkerService):
         """Execute nothing more for a book whose records do not fit together. The next executor tries again."""
         self._retire(book.name)
         log.critical("book is no longer executed", extra={"book": book.name, "error": repr(error)})
-        self._write(PAPER_FILLS, [book.given_up(error, self._clock())])
+        self._write(PAPER_FILLS, [book.halt_after_failure(error, self._clock())])
 
-    def _recover_lost(
+    def _derive_if_lost(
         self, topic: str, is_waiting: Callable[[PaperBook], bool], derive: Callable[[PaperBook, int], None]
     ) -> None:
-        """Derive the records that books wait for, once their topic has been silent for `LOST_AFTER_S`."""
-        waiting = list(filter(is_waiting, self.books.values()))
-        offset = self._next_offsets[topic]
-        awaited, since = self._awaited.get(topic, (None, 0.0))
-        if waiting and offset == awaited:
-            if time.monotonic() - since < LOST_AFTER_S:
+        """Call `derive` for each book that waits for a record of `topic`, once that was silent for `LOST_AFTER_S`."""
+        waiting_books = list(filter(is_waiting, self.books.values()))
+        next_offset = self._next_offsets[topic]
+        silent_at_offset, silent_since_s = self._silence_by_topic.get(topic, (None, 0.0))
+        if waiting_books and next_offset == silent_at_offset:
+            if time.monotonic() - silent_since_s < LOST_AFTER_S:
                 return
-            is_delayed = any(True for _ in read_back(self._kafka, topic, self._partition, offset))
-            for book in () if is_delayed else waiting:
-                derive(book, offset)
-        self._awaited[topic] = offset, time.monotonic()
+
+            # If a fresh reader finds more records, they are only delayed.
+            is_delayed = any(True for _ in read_back(self._kafka, topic, self._partition, next_offset))
+            if not is_delayed:
+                for book in waiting_books:
+                    derive(book, next_offset)
+
+        # A new record, no waiting book or an attempt to derive all restart the wait.
+        self._silence_by_topic[topic] = next_offset, time.monotonic()
 
     def _restore_orders(self, book: PaperBook, offset: int) -> None:
         """Derive a book's lost orders, or give it up if the journal produces none."""
@@ -342,11 +403,11 @@ class PaperExecutor(WorkerService):
             )
             self._give_up(book, KafkaError(reason))
 
-    def _restore_decisions(self, book: PaperBook, offset: int) -> None:
-        """Do the same for the desk's answers to settings changes."""
-        for answer in (event for event in self._derive(book) if TOPIC_OF[type(event)] == BOOKS):
-            book.add_decision(offset, answer)
-        if book.is_missing_decision:
+    def _restore_settings_answers(self, book: PaperBook, offset: int) -> None:
+        """Derive the desk's lost answers to settings changes from the journal, or give the book up if that fails."""
+        for answer in (event for event in self._derive_events(book) if TOPIC_OF[type(event)] == BOOKS):
+            book.add_settings_answer(offset, answer)
+        if book.is_missing_settings_answer:
             self._give_up(book, KafkaError(f"topic {BOOKS} has lost records; run `quorum ops lake restore`"))
         else:
             log.warning("derived lost settings from the journal", extra={"book": book.name})
@@ -361,77 +422,75 @@ class PaperExecutor(WorkerService):
             self._write(PAPER_FILLS, [book.difference(unexpected[0], text, advice, self._clock())])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
-        return (event for event in self._derive(book) if isinstance(event, Order))
+        return (event for event in self._derive_events(book) if isinstance(event, Order))
 
-    def _derive(self, book: PaperBook) -> Iterator[Event]:
+    def _derive_events(self, book: PaperBook) -> Iterator[Event]:
         """Return the events that the journal leads to, from at or before the first entry not yet processed."""
-        name = book.name
-        host = BookRunner(book.name, self._preset_books.get(book.name))
-        at = book.resume_offsets(self._current_offsets()).journal
-        return self._events_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
+        runner = BookRunner(book.name, self._preset_books.get(book.name))
+        needed_offset = book.resume_offsets(self._current_offsets()).journal
+        start_offsets = restore(self._kafka, self._partition, {book.name: runner}, needed_offset)
+        return self._events_from(runner, start_offsets[book.name])
 
-    def _events_from(self, host: BookRunner, offset: int) -> Iterator[Event]:
+    def _events_from(self, runner: BookRunner, offset: int) -> Iterator[Event]:
         """Feed a book its journal from `offset` to the end, and yield its events."""
-        for entries in read_journal(self._kafka, host.name, offset):
-            yield from host.feed(entries)
+        for records in read_journal(self._kafka, runner.name, offset):
+            yield from runner.feed(records)
 
     def _sent_at(self, message: Message) -> int:
         """Return when an order was written, in ns."""
         return message.timestamp()[1] * NS_PER_MS
 
-    def _release(self) -> None:
+    def _publish_due_answers(self) -> None:
+        """Publish the fills and other answers whose time has come, except those of accounts that must be rebuilt."""
         now = self._clock()
         books = (book for book in self.books.values() if not book.has_diverged)
-        ready = [answer for book in books for answer in book.release(max(now, book.now))]
-        if ready:
-            self._write(PAPER_FILLS, ready)
-            self.fills += len(ready)
-            metrics.executed(ready)
+        due_answers = [answer for book in books for answer in book.release(max(now, book.now))]
+        if due_answers:
+            self._write(PAPER_FILLS, due_answers)
+            self.fills += len(due_answers)
+            metrics.executed(due_answers)
 
-    def _reread(self) -> None:
+    def _reread_skipped_records(self) -> None:
         """Go back to the journal records that were skipped, once there is room for them."""
-        skipped = [book for book in self.books.values() if book.needs_reread]
-        if not skipped:
+        books = [book for book in self.books.values() if book.needs_reread]
+        if not books:
             return
-        back = min(cast("int", book.reread_from) for book in skipped)
-        for book in skipped:
+        first_skipped_offset = min(cast("int", book.reread_from) for book in books)
+        for book in books:
             book.reread_from = None
-        self._next_offsets[JOURNAL] = back
-        self._reader.client.seek(TopicPartition(self._kafka.name(JOURNAL), self._partition, back))
+        self._next_offsets[JOURNAL] = first_skipped_offset
+        self._reader.client.seek(TopicPartition(self._kafka.name(JOURNAL), self._partition, first_skipped_offset))
 
-    def _save(self) -> None:
-        """Save every book's state. If saving fails, the failure is reported and the previous state remains in use.
-
-        Saving is not transactional, so a fenced executor may still write a state after its successor's. This is safe
-        because every state has its own offsets: all records that it has not processed, and all fills that it has not
-        produced, come after them. So `fills` must be the offset up to which this executor itself has read or written
-        fills. The current end of the topic would be wrong: a successor's fills could come before it, and after a
-        restore they would be produced twice.
-        """
+    def _save_snapshots(self) -> None:
+        """Save every account's state. A failure is reported, and the previous state then remains in use."""
+        # Saving is not transactional, so a fenced executor may still write a state after its successor's. That is safe
+        # because each state has its own offsets: all that it has not processed or produced comes after them. So `fills`
+        # is the offset that this executor has reached, not the topic's end. A successor's fills could lie before that
+        # end, and would be produced twice after a restore.
         offsets = self._current_offsets()
         for book in self.books.values():
             if book.seq and not book.has_diverged:
                 self._snapshots.save(book.saved(offsets), book.resume_offsets(offsets).journal)
         self._snapshots.poll()
-        self._next_snapshot = time.monotonic() + self._snapshot_every_s
+        self._next_snapshot_s = time.monotonic() + self._snapshot_every_s
 
     def _current_offsets(self) -> Offsets:
         return Offsets(**self._next_offsets, fills=self._fills_end)
 
     def _write(self, topic: str, events: Sequence[Event]) -> None:
         """Write events in one transaction, which fails if another executor has taken over."""
-        name = self._kafka.name(topic)
-        report = self._on_fill if topic == PAPER_FILLS else None
+        full_name = self._kafka.name(topic)
+        on_delivery = self._on_fill_delivered if topic == PAPER_FILLS else None
         with transaction(self._producer) as producer:
             for event in events:
-                produce(producer, name, event, self._partition, on_delivery=report)
+                produce(producer, full_name, event, self._partition, on_delivery=on_delivery)
 
-    def _on_fill(self, error: object, message: Message) -> None:
+    def _on_fill_delivered(self, error: object, message: Message) -> None:
         if error is None:
             self._fills_end = cast("int", message.offset()) + 1
 
 
-def _events(topic: str, message: Message) -> list[Event]:
+def _events_in(topic: str, message: Message) -> list[Event]:
     """Return the events in a record; none if it belongs elsewhere."""
     if topic == JOURNAL:
         return entries_of(message)
@@ -444,23 +503,29 @@ def _events(topic: str, message: Message) -> list[Event]:
     return [event]
 
 
-def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]]) -> int:
+def _resume_offset(topic: str, offset: int, bounds: Mapping[str, _Bounds]) -> int:
     """Return the offset to continue from in a topic that may have been truncated or recreated.
 
     Raises KafkaError if the journal has been truncated. If it ends earlier, the account is rebuilt instead.
     """
-    low, high = bounds[topic]
-    if topic == PROGRESS and not max(low, 1) <= offset <= high:
-        return max(low, high - RECENT_PROGRESS)
-    if low <= offset <= high or not offset or (topic == JOURNAL and offset > high):
-        return max(low, offset)
+    start, end = bounds[topic]
+
+    # Each report of progress replaces the earlier ones, so without a usable offset the recent ones are enough.
+    if topic == PROGRESS and not max(start, 1) <= offset <= end:
+        return max(start, end - RECENT_PROGRESS)
+
+    if offset == 0:  # nothing was read yet
+        return start
+    if start <= offset <= end or (topic == JOURNAL and offset > end):
+        return offset
+
     if topic == JOURNAL:
         raise KafkaError(
-            f"topic {JOURNAL} contains offsets {low:,} to {high:,}, but a saved state needs {offset:,}: it was "
+            f"topic {JOURNAL} contains offsets {start:,} to {end:,}, but a saved state needs {offset:,}: it was "
             "truncated; restore it from the lake (`quorum ops lake restore`)"
         )
     log.error(
         "topic was recreated or truncated; reading it from its start",
-        extra={"topic": topic, "offset": offset, "end": high},
+        extra={"topic": topic, "offset": offset, "end": end},
     )
-    return low
+    return start

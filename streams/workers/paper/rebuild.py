@@ -23,16 +23,16 @@ from quorum.schemas.events.execution import OrderCanceled, OrderRequested
 REBUILT = "the paper account was rebuilt"
 
 
-def orders_in(desk: Desk) -> dict[str, Order]:
+def working_orders_of(desk: Desk) -> dict[str, Order]:
     """Return all orders that a desk counts as working, by id."""
     return {
         id: order
-        for each in desk.instrument_list
-        for id, order in (each.orders.working | each.orders.protective).items()
+        for instrument in desk.instrument_list
+        for id, order in (instrument.orders.working | instrument.orders.protective).items()
     }
 
 
-def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) -> tuple[bytes, list[OrderCanceled]]:
+def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: int) -> tuple[bytes, list[OrderCanceled]]:
     """Return a snapshot of a simulated exchange with the desk's cash and positions, and cancel events for orders.
 
     Resting stops and take-profits are placed again, and all other orders are canceled. `requests` are the open orders
@@ -42,47 +42,68 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     book = desk.book
     accounts = desk.accounts
     state = empty_state(list(desk.instrument_ids))
-    ended = [id for each in desk.instrument_list for id in (*each.orders.ended, *each.orders.lots)]
+
+    # The exchange must know the ids of earlier orders, so that it does not execute a repeat of one.
+    past_order_ids = [
+        id for instrument in desk.instrument_list for id in (*instrument.orders.ended, *instrument.orders.lots)
+    ]
+    state.known = dict.fromkeys([*past_order_ids, *working_orders_of(desk)])
+
+    # Cash, prices and positions are copied from the desk.
     state.net_outflow = subtract(book.cash, accounts.cash)
-    state.known = dict.fromkeys([*ended, *orders_in(desk)])
-    state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
-    state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.instrument_list])
-    for holding, held in zip(desk.instrument_list, state.held, strict=True):
-        position = holding.position
-        lots = holding.orders.lots
-        held.quantity = position.quantity
-        held.cost = position.cost
-        held.last_fill = f"{book.name}/{holding.name}/{now}"
-        held.lots = {
-            id: SimulatedLot(holding.entry_price(), lot.quantity)
+    state.foreign_cash = {currency: balance.cash for currency, balance in accounts.balances.items()}
+    state.seen = columns_of([Seen(last_price=instrument.market.price) for instrument in desk.instrument_list])
+    for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
+        position = instrument.position
+        lots = instrument.orders.lots
+        venue_position.quantity = position.quantity
+        venue_position.cost = position.cost
+        venue_position.last_fill = f"{book.name}/{instrument.name}/{now}"
+        venue_position.lots = {
+            id: SimulatedLot(instrument.entry_price(), lot.quantity)
             for id, lot in lots.items()
-            if lot.quantity and held.quantity
+            if lot.quantity and venue_position.quantity
         }
+
+    # Only the accepted stops and take-profits of open lots rest again. Every other order is canceled.
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
-    canceled = {id: request.instrument for id, request in requests.items() if id not in state.known}
-    for holding, held in zip(desk.instrument_list, state.held, strict=True):
-        for id, order in (holding.orders.working | holding.orders.protective).items():
+    instrument_by_canceled_order = {id: request.instrument for id, request in requests.items() if id not in state.known}
+    for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
+        for id, order in (instrument.orders.working | instrument.orders.protective).items():
             price = order.level and order.level.price  # unlike the request, it has followed any split
             if (
                 id in requests
                 and price
-                and order.protects in held.lots
+                and order.protects in venue_position.lots
                 and order.is_accepted
                 and not order.is_canceling
             ):
-                terms = {
+                current_params = {
                     "quantity": order.open_quantity,
                     "trigger_price": price,
                     "trigger_distance": None,
                     "trigger_pct": None,
                 }
-                Listing(holding.index, clearing).accept(replace(requests[id], **terms), requests[id].observed_at)
-                held.orders[id].answers = now
+                Listing(instrument.index, clearing).accept(
+                    replace(requests[id], **current_params), requests[id].observed_at
+                )
+                venue_position.orders[id].answers = now  # this counter is part of the ids of its answers
             else:
-                canceled[id] = holding.name
-    return pack(state), [
+                instrument_by_canceled_order[id] = instrument.name
+
+    cancels = [
         derived_event(
-            OrderCanceled, id, "exchange", now, book=book.name, at=now, key=key, cause=id, order=id, reason=REBUILT
+            OrderCanceled,
+            id,
+            "exchange",
+            now,
+            book=book.name,
+            at=now,
+            key=instrument_id,
+            cause=id,
+            order=id,
+            reason=REBUILT,
         )
-        for id, key in canceled.items()
+        for id, instrument_id in instrument_by_canceled_order.items()
     ]
+    return pack(state), cancels

@@ -39,6 +39,7 @@ def connect(dsn: str) -> Iterator[psycopg.Connection]:
             _migrate(connection)
             yield connection
     except psycopg.Error as error:
+        # Raise the error again in Quorum's terms, without the password or the original traceback.
         reason = error.diag.message_primary or str(error).partition("\n")[0]
         if password := settings.get("password") or os.environ.get("PGPASSWORD"):
             reason = reason.replace(password, "***")
@@ -49,31 +50,37 @@ def connect(dsn: str) -> Iterator[psycopg.Connection]:
 
 def _parse(dsn: str) -> dict[str, Any]:
     """Return the settings of a connection. The error does not quote the DSN, as libpq's own would."""
-    invalid = QueryError("the DSN is invalid; write postgresql://USER@HOST/DATABASE and put the password in PGPASSWORD")
+    invalid_dsn_error = QueryError(
+        "the DSN is invalid; write postgresql://USER@HOST/DATABASE and put the password in PGPASSWORD"
+    )
     try:
         settings = conninfo_to_dict(dsn)
     except psycopg.Error, UnicodeError:
-        raise invalid from None
+        raise invalid_dsn_error from None
+
     # With an unescaped @ or / in a URL's password, parts of it end up in these settings, which errors do quote.
     if any("@" in str(settings.get(name)) for name in ("host", "port", "dbname")):
-        raise invalid
+        raise invalid_dsn_error
     return {**DEFAULTS, **settings, "client_encoding": "UTF8"}
 
 
 def _migrate(connection: psycopg.Connection) -> None:
     """Apply the missing migrations in the order of their names: all of them or none."""
-    known = {file.name for file in MIGRATIONS.iterdir() if file.name.endswith(".sql")}
+    shipped = {file.name for file in MIGRATIONS.iterdir() if file.name.endswith(".sql")}
     with connection.transaction():
+        # Projectors that start together take turns.
         connection.execute("SELECT pg_advisory_xact_lock(%s)", [MIGRATION_LOCK])
+
         # IF NOT EXISTS would need the right to create schemas even if an administrator has created this one.
         if not connection.execute("SELECT 1 FROM pg_namespace WHERE nspname = 'ml'").fetchone():
             connection.execute("CREATE SCHEMA ml")
         connection.execute(
             "CREATE TABLE IF NOT EXISTS ml.migrations (name text PRIMARY KEY, applied_at timestamptz DEFAULT now())"
         )
+
         applied = {name for (name,) in connection.execute("SELECT name FROM ml.migrations")}
-        if newer := applied - known:
-            raise QueryError(f"schema ml has the unknown migration {min(newer)}; upgrade Quorum")
-        for name in sorted(known - applied):
+        if unknown := applied - shipped:
+            raise QueryError(f"schema ml has the unknown migration {min(unknown)}; upgrade Quorum")
+        for name in sorted(shipped - applied):
             connection.execute((MIGRATIONS / name).read_bytes())
             connection.execute("INSERT INTO ml.migrations (name) VALUES (%s)", [name])

@@ -27,14 +27,14 @@ from quorum.streams.workers.postgres.database import connect
 from quorum.streams.workers.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
 
 ALL_PARTITIONS = partitions_of(PROJECTED_TOPICS)
-PART = "projector"
+SERVICE_NAME = "projector"
 POLL_S = 0.5
 CHECK_POLLS = 60
 """Number of polls between checks that the cluster answers and has the same topics. The client reports neither."""
 log = getLogger("quorum.postgres")
 
 
-class Following(WorkerService):
+class ProjectorService(WorkerService):
     """Copies new events from Kafka to PostgreSQL continuously."""
 
     def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:
@@ -44,9 +44,10 @@ class Following(WorkerService):
         self._allow_gaps = allow_gaps
 
     def turns(self) -> Turns:
+        """Connect to PostgreSQL, and copy batches of events until stopped."""
         with connect(self._dsn) as connection:
             projector = Projector(connection, self._kafka, allow_gaps=self._allow_gaps)
-            self._health.running(PART)
+            self._health.running(SERVICE_NAME)
             log.info("projecting", extra={"source": projector.tables.source})
             yield from (0 for _ in projector.batches())
 
@@ -57,11 +58,12 @@ def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: boo
     Raises if PostgreSQL or Kafka cannot be reached at the start. Later outages are retried.
     """
     with connect(dsn) as connection:
-        Projector(connection, kafka)
-    health = Health(PART)
-    work = partial(Following(dsn, kafka, health, allow_gaps=allow_gaps).run, stopping)
-    only = DatabaseError, KafkaError, KafkaException
-    restart_on_failure(partial(explain_failure, kafka), health, PART, work, stopping, only=only)
+        Projector(connection, kafka)  # only to fail at once if a server cannot be used
+
+    health = Health(SERVICE_NAME)
+    work = partial(ProjectorService(dsn, kafka, health, allow_gaps=allow_gaps).run, stopping)
+    retried_errors = DatabaseError, KafkaError, KafkaException
+    restart_on_failure(partial(explain_failure, kafka), health, SERVICE_NAME, work, stopping, only=retried_errors)
 
 
 class Projector:
@@ -72,8 +74,8 @@ class Projector:
         self._kafka = kafka
         self._allow_gaps = allow_gaps
         bounds_of(kafka, ALL_PARTITIONS)  # raises a readable error if the cluster cannot be used
-        self._origin = _topic_ids(kafka)
-        self.tables = Tables(connection, f"live:{kafka.namespace}".rstrip(":"), self._origin)
+        self._original_topic_ids = _topic_ids(kafka)
+        self.tables = Tables(connection, f"live:{kafka.namespace}".rstrip(":"), self._original_topic_ids)
 
     def catch_up(self, *, rebuild: bool = False) -> str:
         """Copy events to PostgreSQL up to the current end of the topics, and return a line with the row counts.
@@ -90,36 +92,42 @@ class Projector:
         """Copy events to PostgreSQL in batches. After each, yield whether all that existed at the start is copied."""
         with self.tables.transaction():
             bounds = bounds_of(self._kafka, ALL_PARTITIONS)  # under the lock, so no stored offset is newer
-            offsets = self._start(bounds)
+            offsets = self._start_offsets(bounds)
+
+        # Offsets mean nothing in a topic that was created again, so its id is checked now and then.
         with Reader(self._kafka, offsets, finds_ends=True) as reader:
-            while _topic_ids(self._kafka) == self._origin:
+            while _topic_ids(self._kafka) == self._original_topic_ids:
                 for _ in range(CHECK_POLLS):
                     records = reader.gather(POLL_S, BATCH_SIZE)
-                    if records or reader.offsets != offsets:
+                    if records or reader.offsets != offsets:  # offsets also move without records
                         self._write(reader, records)
                         offsets = dict(reader.offsets)
                     yield all(offsets[partition] >= end for partition, (_, end) in bounds.items())
         raise KafkaError("the topics were deleted and created again; replace the rows with --rebuild")
 
-    def _start(self, bounds: Mapping[Partition, tuple[int, int]]) -> dict[Partition, int]:
-        """Return the offsets to read from. Raises QuorumError if Kafka no longer has one of them."""
+    def _start_offsets(self, bounds: Mapping[Partition, tuple[int, int]]) -> dict[Partition, int]:
+        """Return the offsets to read from, and store them.
+
+        Raises QuorumError if Kafka no longer has one of them, unless it is a gap and gaps are allowed.
+        """
         offsets = dict.fromkeys(bounds, 0) | self.tables.offsets()
-        for (topic, number), (first, end) in bounds.items():
+        for (topic, number), (start, end) in bounds.items():
             offset = offsets[topic, number]
             if offset > end:
                 raise QuorumError(
                     f"Kafka has lost records: {topic}/{number} ends at offset {end}, but the tables reach {offset}; "
                     "make them equal to the log with --rebuild"
                 )
-            if offset < first:
-                place = f"{topic}/{number}/{offset}-{first - 1}"
+
+            if offset < start:  # retention has deleted records that were never copied
+                location = f"{topic}/{number}/{offset}-{start - 1}"
                 if not self._allow_gaps:
                     raise QuorumError(
-                        f"Kafka has deleted the records {place}, so the tables would be incomplete; "
+                        f"Kafka has deleted the records {location}, so the tables would be incomplete; "
                         "accept that with --allow-gaps, and check the topic's retention"
                     )
-                self.tables.add_gap(place, "Kafka has deleted these records")
-                offsets[topic, number] = first
+                self.tables.add_gap(location, "Kafka has deleted these records")
+                offsets[topic, number] = start
         self.tables.advance(offsets)
         return offsets
 
@@ -128,14 +136,15 @@ class Projector:
         events: list[Event] = []
         with self.tables.transaction():
             for message in records:
+                if not message.value():
+                    continue
                 topic = reader.topic_of(message)
-                number = message.partition()
-                offset = message.offset()
-                if message.value():
-                    entries = [each for each in events_of(message, topic) if each.book and each.seq]
-                    if not entries:
-                        self.tables.add_gap(f"{topic}/{number}/{offset}", "this version of Quorum cannot read it")
-                    events += [entry for entry in entries if READ_FROM.get(type(entry)) == topic]
+                book_events = [event for event in events_of(message, topic) if event.book and event.seq]
+                if not book_events:
+                    location = f"{topic}/{message.partition()}/{message.offset()}"
+                    self.tables.add_gap(location, "this version of Quorum cannot read it")
+                events += [event for event in book_events if READ_FROM.get(type(event)) == topic]
+
             self.tables.insert(events)
             self.tables.advance(reader.offsets)
 

@@ -56,7 +56,7 @@ READ_FROM: dict[type[Event], str] = {
     for kind in topic.events
     if any(kind in kinds for kinds in TABLES.values())
 }
-"""Topic of each projected event type. Inputs come from the journal: their own topics also contain refused records."""
+"""Topic of event projected event type. Inputs come from the journal: their own topics also contain refused records."""
 PROJECTED_TOPICS = sorted(set(READ_FROM.values()))
 BATCH_SIZE = 1_000
 """Number of events or Kafka records to write at once."""
@@ -91,16 +91,18 @@ class Tables:
         """Lock the source against other projectors, and commit at the end. `replace` first deletes its rows."""
         execute = self._connection.execute
         with self._connection.transaction():
-            origin = execute(
+            # Writing the source's row takes the lock.
+            stored_origin = execute(
                 "INSERT INTO ml.sources VALUES (%s, %s) "
                 "ON CONFLICT (source) DO UPDATE SET updated_at = now() RETURNING origin",
                 [self.source, self._origin],
             ).fetchone()
+
             if replace:
                 execute("UPDATE ml.sources SET origin = %s WHERE source = %s", [self._origin, self.source])
                 for table in (*TABLES, "offsets", "gaps"):
                     execute(SQL("DELETE FROM {} WHERE source = %s").format(Identifier("ml", table)), [self.source])
-            elif origin != (self._origin,):
+            elif stored_origin != (self._origin,):
                 raise QuorumError(
                     f"the rows of source {self.source} come from another cluster, or from topics that were deleted; "
                     "replace them with --rebuild, or use another database"
@@ -114,13 +116,17 @@ class Tables:
         """
         try:
             with self._connection.transaction():
-                for table, kinds in TABLES.items():
-                    if rows := [self._row(event) for event in events if type(event) in kinds]:
-                        text = _NUL.sub(lambda found: found[1] or "\ufffd", msgspec.json.encode(rows).decode())
-                        self._connection.execute(_INSERT.format(Identifier("ml", table)), [text])
-                if scored := [each.prediction for each in events if isinstance(each, accounting.OutcomeMeasured)]:
-                    self._connection.execute(_DELETE_REVISED, [self.source, scored])
+                for table, event_classes in TABLES.items():
+                    if rows := [self._row(event) for event in events if type(event) in event_classes]:
+                        # PostgreSQL cannot store a NUL, so it becomes the replacement character.
+                        rows_json = _NUL.sub(lambda match: match[1] or "\ufffd", msgspec.json.encode(rows).decode())
+                        self._connection.execute(_INSERT.format(Identifier("ml", table)), [rows_json])
+                if scored_predictions := [
+                    event.prediction for event in events if isinstance(event, accounting.OutcomeMeasured)
+                ]:
+                    self._connection.execute(_DELETE_REVISED, [self.source, scored_predictions])
         except (psycopg.DataError, psycopg.errors.NotNullViolation, psycopg.errors.ProgramLimitExceeded) as error:
+            # Halve the batch until the event that PostgreSQL refuses stands alone.
             if len(events) == 1:
                 self.add_gap(f"event {events[0].id[:100]!a}", f"PostgreSQL refused it: {error.diag.message_primary}")
             else:
@@ -128,25 +134,28 @@ class Tables:
                 self.insert(events[len(events) // 2 :])
 
     def _row(self, event: Event) -> dict[str, object]:
-        """Return values by column name. PostgreSQL ignores those for which the table has no column."""
-        row = {name: value for name, value in msgspec.structs.asdict(event).items() if value != ""}
+        """Return an event's values by column name. PostgreSQL ignores those for which the table has no column."""
+        row = {name: value for name, value in msgspec.structs.asdict(event).items() if value != ""}  # "" is NULL
+
+        # Rejections and breakers share the columns that describe a limit.
         if isinstance(event, decisions.TradeRejected):
             row["limit_name"] = row.get("limit")
         elif isinstance(event, decisions.BreakerTripped | decisions.BreakerReset):
-            instrument = None if event.key == event.book else event.key
+            instrument = None if event.key == event.book else event.key  # None for a breaker of the whole book
             row |= {"limit_name": event.rule, "limit_value": row.get("limit"), "instrument": instrument}
+
         observed_at = _EPOCH + timedelta(microseconds=event.observed_at // 1_000)
         return row | {"source": self.source, "type": type(event).__name__, "observed_at": observed_at, "event": event}
 
-    def add_gap(self, place: str, reason: str) -> None:
+    def add_gap(self, location: str, reason: str) -> None:
         """Record and log that a part of the log has no rows."""
-        log.warning("the tables lack %s: %s", place, reason)
+        log.warning("the tables lack %s: %s", location, reason)
         self._connection.execute(
-            "INSERT INTO ml.gaps VALUES (%s, %s, %s) ON CONFLICT DO NOTHING", [self.source, place, reason]
+            "INSERT INTO ml.gaps VALUES (%s, %s, %s) ON CONFLICT DO NOTHING", [self.source, location, reason]
         )
 
     def offsets(self) -> dict[Partition, int]:
-        """Return the next offset to read of each partition that has been read."""
+        """Return the next offset to read of event partition that has been read."""
         query = "SELECT topic, partition, next_offset FROM ml.offsets WHERE source = %s"
         return {(topic, number): offset for topic, number, offset in self._connection.execute(query, [self.source])}
 
@@ -159,7 +168,7 @@ class Tables:
         )
 
     def summary(self) -> str:
-        """Return the number of rows in each table, as one line."""
+        """Return the number of rows in event table, as one line."""
         query = SQL("SELECT count(*) FROM {} WHERE source = %s")
         counts = (
             f"{count:,} {table}"

@@ -106,7 +106,7 @@ def test_a_missing_history_holds_back_no_feed_that_has_run_before(monkeypatch: p
     monkeypatch.setattr(book_feeds, "time", clock)
     fetch = Mock(side_effect=[down, down, []])
     monkeypatch.setattr(book_feeds, "venue_histories", fetch)
-    monkeypatch.setattr(book_feeds.BookFeeds, "_is_read", lambda *_: True)
+    monkeypatch.setattr(book_feeds.BookFeeds, "_is_sequenced", lambda *_: True)
     part = book_feeds.BookFeeds(event_log, Mock(books=[book]), [book.name], book_feeds.FeedPlan({}), Health("w"), "me")
     turns = part.turns()
     next(turns)

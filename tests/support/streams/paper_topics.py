@@ -58,7 +58,7 @@ class Topics:
         self.read[topic] += 1
         if topic == "journal":
             for entry in records[offset]:
-                self.book.add_entry(offset, entry)
+                self.book.add_record(offset, entry)
         elif topic == "orders":
             self.book.add_order(offset, records[offset], 0)
         else:

@@ -113,7 +113,7 @@ BUGS = {
         19,
         "streams.workers.paper.executor",
         "**self._next_offsets, fills=self._fills_end)",
-        "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",
+        "**self._next_offsets, fills=self._bounds()[PAPER_FILLS].end)",
     ),
     "places-before-logging": Bug(
         "venue",

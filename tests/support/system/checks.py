@@ -172,11 +172,11 @@ class BookChecks:
         self._follow(entry)
         self.entries.append(entry)
         self.log += [entry, *derived]
-        self._paper.add_entry(0, entry)
+        self._paper.add_record(0, entry)
         for event in derived:
             self._derived[TOPIC_OF[type(event)]].append(encode(event))
             if TOPIC_OF[type(event)] == BOOKS:
-                self._paper.add_decision(0, event)
+                self._paper.add_settings_answer(0, event)
 
     def _follow(self, entry: Event) -> None:
         """Check that the journal's targets are those of a strategy that was never interrupted."""

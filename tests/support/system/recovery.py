@@ -81,11 +81,11 @@ def _check_accounts(book: Book, topics: Topics) -> None:
         seq = bisect_right(journal, topics.written_at(message), key=lambda each: topics.written_at(each[0]))
         paper.mark_produced([answer for _, answer in _since(fills, paper.offsets.fills)])
         for _, entry in _since(journal[:seq], paper.offsets.journal):
-            paper.add_entry(0, entry)
+            paper.add_record(0, entry)
         for sent, order in _since(orders, paper.offsets.orders):
             paper.add_order(0, order, sent.timestamp()[1] * NS_PER_MS)
         for _, decision in _since(decisions, paper.offsets.books):
-            paper.add_decision(0, decision)
+            paper.add_settings_answer(0, decision)
         count = len({order.id for _, order in orders if order.seq <= seq})
         paper.update_progress(processed("", book.name, seq, 0, orders=count))
         paper.advance()

@@ -158,12 +158,12 @@ def test_restarts_a_failed_feed_from_its_newest_event(name: str) -> None:
 
 def test_honors_the_retry_delay_requested_by_a_source(name: str) -> None:
     host = FeedRunner(empty_log(), name, Script(), Health("test"), jitter=lambda: 1.0)
-    assert host._pause_s(FeedError("429", retry_after_s=7)) == 7
-    usual = [host._pause_s(FeedError("gone")) for _ in range(6)]
+    assert host._back_off(FeedError("429", retry_after_s=7)) == 7
+    usual = [host._back_off(FeedError("gone")) for _ in range(6)]
     assert usual == sorted(usual)
     assert 0.5 < usual[0] < usual[-1] <= 15
     host._jitter = lambda: 0.0
-    assert host._pause_s(FeedError("gone")) < usual[-1]
+    assert host._back_off(FeedError("gone")) < usual[-1]
 
 
 @pytest.mark.slow
@@ -181,7 +181,7 @@ def test_restarts_a_silent_feed_and_reports_it_as_not_ready(name: str) -> None:
 def test_ignores_silence_without_a_staleness_limit(name: str) -> None:
     host = FeedRunner(empty_log(), name, Script(), Health("test"))
     host._sink.last_received_at -= 3_600 * NS_PER_S
-    assert host._silence() == ""
+    assert host._why_silent() == ""
 
 
 def test_restarts_a_feed_that_returns(name: str) -> None:

@@ -31,7 +31,7 @@ def in_one_pass(history: History) -> list[Answer]:
 def feed(book: PaperBook, history: History) -> list[Answer]:
     """Process a whole history in one pass and return the answers."""
     for offset, entry in enumerate(history.journal):
-        book.add_entry(offset, entry)
+        book.add_record(offset, entry)
     for offset, order in enumerate(history.orders):
         book.add_order(offset, order, 0)
     book.update_progress(history.progress[-1])
@@ -98,7 +98,7 @@ def test_a_lagging_desk_neither_exhausts_memory_nor_loses_fills(history: History
         most = 0
         while topics.book.seq < history.journal[-1].seq:
             topics.turn(faults=True)
-            most = max(most, len(topics.book._entries))
+            most = max(most, len(topics.book._waiting_records))
     topics.fills += topics.book.release(NEVER - 1)
     assert most == 20
     assert sorted(map(encode, topics.fills)) == sorted(map(encode, history.answers))
@@ -115,7 +115,7 @@ def test_a_journal_entry_waits_for_the_desk_and_all_earlier_orders(history: Hist
     book = PaperBook(history.book.name, history.book)
     first = history.orders[0]
     for offset, entry in enumerate(history.journal[: first.seq + 2]):
-        book.add_entry(offset, entry)
+        book.add_record(offset, entry)
     book.advance()
     assert book.seq == 0
     book.update_progress(history.progress[first.seq - 2])
@@ -142,14 +142,14 @@ def test_a_completed_order_is_not_filled_again(history: History) -> None:
     ]
     again = PaperBook(history.book.name, history.book)
     assert again.restore(decode_trusted(encode(book.saved(Offsets()))))  # type: ignore[arg-type]
-    assert again._ended == set(ends)
+    assert again._ended_orders == set(ends)
 
 
 def test_releases_each_answer_once_and_not_early(history: History) -> None:
     book = PaperBook(history.book.name, history.book)
     first = history.answers[0]
     for offset, entry in enumerate(history.journal[:200]):
-        book.add_entry(offset, entry)
+        book.add_record(offset, entry)
     for order in history.orders:
         book.add_order(0, order, 0)
     book.update_progress(history.progress[199])
@@ -162,9 +162,9 @@ def test_releases_each_answer_once_and_not_early(history: History) -> None:
 
 def test_a_gap_in_the_journal_stops_the_book(history: History) -> None:
     book = PaperBook(history.book.name, history.book)
-    book.add_entry(0, history.journal[0])
+    book.add_record(0, history.journal[0])
     with pytest.raises(KafkaError, match="entries are missing between 1 and 3"):
-        book.add_entry(1, history.journal[2])
+        book.add_record(1, history.journal[2])
 
 
 def test_more_orders_than_the_desk_reported_stop_the_book(history: History) -> None:

@@ -338,7 +338,7 @@ class Desk:
     def needs_regular_decisions(self) -> bool:
         """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
         is_supervised = self.has_voters or self.book.risk.code or not self.is_punctual
-        return bool(is_supervised or self.postponed or self.texts.unpriced)
+        return bool(is_supervised or self.postponed or self.texts.unchecked_price_claims)
 
     def day_end(self, after: int = 0) -> int:
         """Return when the day of the daily limits ends: at the close if all markets share it, else at midnight UTC.

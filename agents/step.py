@@ -173,8 +173,8 @@ def decide(desk: Desk) -> None:
     Exits, stops and cancels come first. New entries are then sized, checked against the risk limits and placed.
     """
     # 1. Texts that prices refute are withdrawn. The voters are scored and asked, and their deadlines pass.
-    if desk.texts.unpriced:
-        ingestion.on_timer(desk)
+    if desk.texts.unchecked_price_claims:
+        ingestion.recheck_price_claims(desk)
     if desk.has_voters:
         consensus.publish_outcomes(desk)
         deliver_all(desk, rollout.on_timer(desk))

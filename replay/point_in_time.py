@@ -17,7 +17,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.ingestion.bar_tables import BarTable
-from quorum.agents.ingestion.bars import extend
+from quorum.agents.ingestion.bars import merge_into_bar
 from quorum.agents.policy.authority import Authority
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.text.disguise import cleaned
@@ -270,7 +270,10 @@ class Known:
         forming = None
         closed = list[Candle]()
         for *prices, start in bars.tolist():
-            forming = extend(forming, Candle(int(start), int(start) + bar_s, *prices), calendar, every_s, closed)
+            forming, completed = merge_into_bar(
+                forming, Candle(int(start), int(start) + bar_s, *prices), calendar, every_s
+            )
+            closed += completed
         rows = [(x.open, x.high, x.low, x.close, x.volume, x.start) for x in closed if x.start >= bars[0, b.TIME]]
         return np.array(rows).reshape(-1, b.TIME + 1)
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.consensus.figures import FIGURES, history_needed_ns
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import extend
+from quorum.agents.ingestion.bars import merge_into_bar
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import RecentCandles, Voting
 from quorum.market.bars import Candle
@@ -96,7 +96,8 @@ def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
             closed.append(bar)
         elif not closed or bar.start >= closed[-1].end:
             # The bar is merged into a longer candle, which moves to `closed` once it is complete.
-            candles.forming = extend(candles.forming, bar, instrument.calendar, length_s, closed)
+            candles.forming, completed = merge_into_bar(candles.forming, bar, instrument.calendar, length_s)
+            closed += completed
         del closed[:-max_count]
 
 

@@ -28,7 +28,7 @@ def as_requested(
     last_close = market.close if is_between_bars and market.close > 0.0 else None
 
     # A scheduled question leaves out short delays of texts. This one gives them exactly.
-    delay_s_by_text = {text.id: text.delay_s for text in desk.texts.quoted}
+    delay_s_by_text = {text.id: text.delay_s for text in desk.texts.quotable}
 
     for section in sections:
         if type(section) is AccountPart and request.account:

@@ -125,8 +125,8 @@ def _recent_stories(desk: Desk, instrument: InstrumentState, last_read_number: i
 
     unread_by_story: dict[int, Story] = {}
     read_by_story: dict[int, Story] = {}
-    for text in desk.texts.quoted:
-        if not (text.vetted and instrument.name in instruments_concerned(desk, text.key)):
+    for text in desk.texts.quotable:
+        if not (text.is_vetted and instrument.name in instruments_concerned(desk, text.key)):
             continue
         age_ns = instrument.clock.age(text.observed_at, desk.now)  # in trading time
         if text.number > last_read_number and age_ns <= max_unread_age_ns:

@@ -62,34 +62,38 @@ def trading_date_of(calendar: Calendar, timestamp_s: int, bar_s: int) -> int:
     return int(periods.date_of(sessions, timestamp_s, bar_s))
 
 
-def extend(
-    forming: Candle | None, part: Candle, calendar: Calendar | None, length_s: int, closed: list[Candle]
-) -> Candle | None:
-    """Merge a tick or a shorter bar into the bar being built, and return the bar that is unfinished afterwards.
+def merge_into_bar(
+    forming: Candle | None, tick_or_bar: Candle, calendar: Calendar | None, bar_s: int
+) -> tuple[Candle | None, tuple[Candle, ...]]:
+    """Merge a tick or a shorter bar into the unfinished bar `forming`, in place, or start a new bar of `bar_s` seconds.
 
-    Completed bars are appended to `closed`. A bar built from ticks is completed only by the next bar's first tick.
+    Return the bar that is unfinished afterwards, if any, and the bars that are now complete.
     """
-    start, end = period_of(calendar, part.start, part.end - part.start or 1, length_s)
-    if not end:
-        return forming
+    input_length_s = (tick_or_bar.end - tick_or_bar.start) or 1  # a tick has no length
+    start, end = period_of(calendar, tick_or_bar.start, input_length_s, bar_s)
+    if end == 0:  # it belongs to no bar, like a tick outside the sessions of a daily bar
+        return forming, ()
 
-    # The first part of a later bar completes the one before it.
+    # The first input of a later period completes the bar. A bar of ticks can be completed only in this way.
+    completed: tuple[Candle, ...] = ()
     if forming and start > forming.start:
-        closed.append(forming)
+        completed = (forming,)
         forming = None
-    if forming:
-        forming.high = max(forming.high, part.high)
-        forming.low = min(forming.low, part.low)
-        forming.close = part.close
-        forming.volume = forming.volume + part.volume
-    else:
-        forming = Candle(start, end, part.open, part.high, part.low, part.close, part.volume)
 
-    # A part that reaches the bar's end completes it.
-    if part.end < forming.end:
-        return forming
-    closed.append(forming)
-    return None
+    if forming:
+        forming.high = max(forming.high, tick_or_bar.high)
+        forming.low = min(forming.low, tick_or_bar.low)
+        forming.close = tick_or_bar.close
+        forming.volume = forming.volume + tick_or_bar.volume
+    else:
+        forming = Candle(
+            start, end, tick_or_bar.open, tick_or_bar.high, tick_or_bar.low, tick_or_bar.close, tick_or_bar.volume
+        )
+
+    # A shorter bar that reaches the bar's end completes it.
+    if tick_or_bar.end >= forming.end:
+        return None, (*completed, forming)
+    return forming, completed
 
 
 def build_bars(
@@ -119,8 +123,7 @@ def build_bars(
         market.source = source
         market.forming = None
 
-    completed: list[Candle] = []
-    market.forming = extend(market.forming, tick_or_bar, calendar, bar_s, completed)
+    market.forming, completed = merge_into_bar(market.forming, tick_or_bar, calendar, bar_s)
     # The previous source may have closed the same period already.
     return [bar for bar in completed if bar.end > market.closed_until]
 

@@ -14,7 +14,7 @@ from quorum.agents.ingestion.bars import NO_SOURCE, candles_in, is_valid_revisio
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
-from quorum.agents.ingestion.texts import on_timer
+from quorum.agents.ingestion.texts import recheck_price_claims
 from quorum.agents.instrument import InstrumentState
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -30,7 +30,7 @@ __all__ = [
     "on_event",
     "on_instrument_settings",
     "on_market_data",
-    "on_timer",
+    "recheck_price_claims",
 ]
 
 

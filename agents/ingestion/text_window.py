@@ -62,7 +62,7 @@ def _is_older_than(desk: Desk, observed_at: int, trading_minutes: int) -> bool:
     return all(clock.age(observed_at, desk.now) > max_age_ns for clock in desk.derived(_distinct_clocks))
 
 
-def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
+def store_for_prompts(desk: Desk, event: Event, source: str, text: str) -> None:
     """Store the wording of a news item or a tweet, so that prompts can quote it once it is vetted."""
     _make_room_for_text(desk)
 
@@ -82,12 +82,12 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
         quotable.delay_s = delay_s
 
     _mark_unread(desk, quotable)
-    desk.texts.quoted.append(quotable)
+    desk.texts.quotable.append(quotable)
 
 
 def _make_room_for_text(desk: Desk) -> None:
     """Drop the texts that are too old for prompts to quote, and one more if their list is still full."""
-    texts = desk.texts.quoted  # oldest first
+    texts = desk.texts.quotable  # oldest first
     while texts and _is_older_than(desk, texts[0].observed_at, retention_min(desk)):
         texts.pop(0)
 
@@ -106,7 +106,7 @@ def add_copying_source(texts: Texts, duplicate: NewsPublished) -> None:
     """Add the source of a discarded duplicate to its original. Prompts rank a story by how many sources carry it."""
     headline = cleaned(duplicate.title).casefold()
     source = cleaned(duplicate.source)
-    for original in reversed(texts.quoted):
+    for original in reversed(texts.quotable):
         if original.key == duplicate.key and original.headline.casefold() == headline:
             if source not in original.copied_by and len(original.copied_by) < MAX_COPYING_SOURCES:
                 original.copied_by = (*original.copied_by, source)
@@ -135,10 +135,10 @@ def mark_read(desk: Desk, instrument: str) -> None:
     desk.texts.bookmarks[instrument] = Bookmark(desk.texts.last_number)
 
 
-def include(desk: Desk, event: NewsVetted) -> None:
+def release_to_voters(desk: Desk, event: NewsVetted) -> None:
     """Add a vetted text to the average sentiment, and allow prompts to quote it."""
     settings = desk.book.text
-    sentiments = desk.texts.tones  # oldest first
+    sentiments = desk.texts.sentiments  # oldest first
     source_weight = settings.source_weights.get(event.source.casefold(), 1.0)
     sentiments.append(TextSentiment(event.observed_at, event.key, event.sentiment, source_weight))
     while sentiments and (
@@ -149,13 +149,13 @@ def include(desk: Desk, event: NewsVetted) -> None:
     # A text that was vetted at once is itself the event's cause. One that had to wait is named in `event.text`.
     has_waited = bool(event.text)
     text_id = event.text if has_waited else event.cause
-    for text in reversed(desk.texts.quoted):
+    for text in reversed(desk.texts.quotable):
         if text.id == text_id:
             if has_waited:  # no question has shown it yet, however old it is
                 _mark_unread(desk, text)
             # The story is found before the text counts as vetted, so that it is not compared with itself.
-            text.story = _story_number_of(text, desk.texts.quoted)
-            text.vetted = True
+            text.story = _story_number_of(text, desk.texts.quotable)
+            text.is_vetted = True
             text.sentiment = event.sentiment
             break
 
@@ -169,7 +169,7 @@ def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -
         return new_text.number
 
     # The first article of a story stands for it.
-    articles = [text for text in recent_texts if text.key == new_text.key and text.vetted and text.is_article]
+    articles = [text for text in recent_texts if text.key == new_text.key and text.is_vetted and text.is_article]
     originals = [article for article in articles if article.story == article.number and not article.is_filing]
     originals = originals[-MAX_STORIES_COMPARED:]
     if not originals:
@@ -195,19 +195,19 @@ def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -
 def withdraw(desk: Desk, text: ComparedText) -> None:
     """Remove a text that was vetted before from the average sentiment and from prompts."""
     # A sentiment does not carry its text's id, so it is found by its values.
-    sentiments = desk.texts.tones
+    sentiments = desk.texts.sentiments
     for sentiment in sentiments:
         if (sentiment.observed_at, sentiment.key, sentiment.score) == (text.observed_at, text.key, text.sentiment):
             sentiments.remove(sentiment)
             break
-    unquote(desk, text.id)
+    withhold_from_prompts(desk, text.id)
 
 
-def unquote(desk: Desk, text_id: str) -> None:
+def withhold_from_prompts(desk: Desk, text_id: str) -> None:
     """Keep a news item or a tweet out of all later prompts."""
-    for text in desk.texts.quoted:
+    for text in desk.texts.quotable:
         if text.id == text_id:
-            text.vetted = False
+            text.is_vetted = False
 
 
 def count_and_mean_sentiment(desk: Desk, instrument: str) -> tuple[int, float]:
@@ -222,7 +222,7 @@ def count_and_mean_sentiment(desk: Desk, instrument: str) -> tuple[int, float]:
 
     weights = []
     weighted_scores = []
-    for observed_at, key, score, source_weight in desk.texts.tones:
+    for observed_at, key, score, source_weight in desk.texts.sentiments:
         if instrument not in instruments_concerned(desk, key):
             continue
         age_ns = clock.age(observed_at, desk.now)
@@ -248,8 +248,8 @@ def newest_texts(desk: Desk, instrument: str) -> list[str]:
     window_ns = settings.window_min * NS_PER_MIN
 
     wordings = []
-    for text in reversed(desk.texts.quoted):
-        is_relevant = text.vetted and instrument in instruments_concerned(desk, text.key)
+    for text in reversed(desk.texts.quotable):
+        is_relevant = text.is_vetted and instrument in instruments_concerned(desk, text.key)
         if is_relevant and clock.age(text.observed_at, desk.now) <= window_ns:
             wordings.append(text.text)
     return wordings[: settings.max_texts]

@@ -2,7 +2,7 @@
 
 Every text gets exactly one answer: vetted, discarded with a reason, or flagged. A flagged text may wait for a person
 or, if it makes a claim, for a second source. It is then vetted or discarded. The one answer that is ever taken back is
-to a claim about prices that the book had not seen yet: `on_timer` flags that text if they refute it.
+to a claim about prices that the book had not seen yet: `recheck_price_claims` flags that text if they refute it.
 
 A text's `key` is the subject that it is filed under. A *claim* is a kind of news that would move a market, such as a
 hack or a ban. A *trusted* source is one that the book lists in `text.sources`.
@@ -53,7 +53,7 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         headline = event.title
         full_text = f"{event.title}. {event.text}"
 
-    on_timer(desk)  # this text may cause a question, which must not show texts that prices have refuted
+    recheck_price_claims(desk)  # this text may cause a question, which must not show texts that prices have refuted
     outcomes = _apply_filters(desk, event, source, headline, full_text)
     outcome = outcomes[-1]  # the earlier ones are of the texts that this one confirms
 
@@ -61,11 +61,11 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         if outcome.reason == "duplicate" and isinstance(event, NewsPublished):
             text_window.add_copying_source(desk.texts, event)
     elif desk.has_voters:  # a flagged text is stored too, since it may yet be vetted
-        text_window.keep_wording(desk, event, source, full_text if event.text else headline)
+        text_window.store_for_prompts(desk, event, source, full_text if event.text else headline)
 
     vetted_events = [emitted for emitted in outcomes if isinstance(emitted, NewsVetted)]
     for vetted_event in vetted_events:
-        text_window.include(desk, vetted_event)
+        text_window.release_to_voters(desk, vetted_event)
     return vetted_events
 
 
@@ -338,19 +338,19 @@ def _add_fingerprint(desk: Desk, fingerprint: str, key: str, observed_at: int) -
 
 def _check_price_claim_later(desk: Desk, text: ComparedText, full_text: str, move: ClaimedMove) -> None:
     """Have a text's claim of a price move checked again within one bar, when the prices up to its time may be in."""
-    if len(desk.texts.unpriced) < MAX_WAITING:
-        desk.texts.unpriced.append(UncheckedPriceClaim(text, cleaned(full_text)[:EXCERPT_CHARS], move))
+    if len(desk.texts.unchecked_price_claims) < MAX_WAITING:
+        desk.texts.unchecked_price_claims.append(UncheckedPriceClaim(text, cleaned(full_text)[:EXCERPT_CHARS], move))
         agenda.set_timer(desk, desk.now + desk.bar_s * NS_PER_S)
 
 
-def on_timer(desk: Desk) -> None:
+def recheck_price_claims(desk: Desk) -> None:
     """Withdraw and flag the vetted texts whose claims of a price move are refuted by prices that have arrived since."""
     texts = desk.texts
-    if not texts.unpriced:
+    if not texts.unchecked_price_claims:
         return
 
-    claims = texts.unpriced
-    texts.unpriced = []
+    claims = texts.unchecked_price_claims
+    texts.unchecked_price_claims = []
     for claim in claims:
         text, excerpt, move = claim
         if move.instrument not in desk.instruments:  # new settings have removed it
@@ -361,7 +361,7 @@ def on_timer(desk: Desk) -> None:
         if actual_pct >= move.min_confirming_pct:  # the claim was true
             continue
         if not price_check.has_prices_to_check(market, move):
-            texts.unpriced.append(claim)
+            texts.unchecked_price_claims.append(claim)
             continue
 
         texts.vetted = [other for other in texts.vetted if other.id != text.id]
@@ -502,5 +502,5 @@ def review(desk: Desk, event: TextAccepted | TextRejected) -> list[NewsVetted]:
         return []
 
     vetted_event = _accept(desk, event, text, has_waited=True)
-    text_window.include(desk, vetted_event)
+    text_window.release_to_voters(desk, vetted_event)
     return [vetted_event]

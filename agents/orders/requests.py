@@ -213,7 +213,7 @@ def _may_act_on_news(desk: Desk, instrument: InstrumentState) -> bool:
     book = desk.book
     if instrument.goal.is_manual or book.strategy.rule == "external":
         return True
-    scored_texts = desk.texts.tones
+    scored_texts = desk.texts.sentiments
     if not scored_texts:
         return False
 

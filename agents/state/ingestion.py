@@ -167,7 +167,7 @@ class QuotableText(msgspec.Struct, kw_only=True):
     source: str
     text: str
     sentiment: float = 0.0
-    vetted: bool = False
+    is_vetted: bool = msgspec.field(default=False, name="vetted")
     number: int = 0
     """Its serial number among all texts, from 1. A text that had to wait gets a new number when it is vetted."""
     title_chars: int = 0
@@ -212,9 +212,9 @@ class Texts(msgspec.Struct, kw_only=True):
 
     A text about only some of the instruments has one key `FINGERPRINT/INSTRUMENT` for each of them.
     """
-    tones: list[TextSentiment] = []
+    sentiments: list[TextSentiment] = msgspec.field(default_factory=list, name="tones")
     """The sentiments of the vetted texts within `text.window_min`, oldest first."""
-    quoted: list[QuotableText] = []
+    quotable: list[QuotableText] = msgspec.field(default_factory=list, name="quoted")
     """In a book with voters: the texts that a question may still show, oldest first."""
     last_number: int = msgspec.field(default=0, name="numbered")
     """The highest `QuotableText.number` so far."""
@@ -224,7 +224,7 @@ class Texts(msgspec.Struct, kw_only=True):
     """The recent vetted texts, oldest first; empty if the book detects only exact duplicates."""
     waiting: dict[str, ComparedText] = msgspec.field(default_factory=dict)
     """The flagged texts that wait for a person or a second source, by id, oldest first."""
-    unpriced: list[UncheckedPriceClaim] = []
+    unchecked_price_claims: list[UncheckedPriceClaim] = msgspec.field(default_factory=list, name="unpriced")
     """The vetted texts whose claims of a price move cannot be checked until later prices arrive."""
     source_by_skeleton: dict[str, str] = msgspec.field(default_factory=dict, name="names")
     """Unless the book lists its sources: the names of those with vetted texts, by their `disguise.skeleton`."""

@@ -80,7 +80,9 @@ def still_standing(session: AskSession, request: AnalysisRequested) -> Standing:
     present = [instruction_of(desk.book), *as_requested(desk, instrument, prompt_sections(desk, instrument), request)]
 
     texts = (
-        each for each in desk.texts.quoted if each.vetted and instrument.name in instruments_concerned(desk, each.key)
+        each
+        for each in desk.texts.quotable
+        if each.is_vetted and instrument.name in instruments_concerned(desk, each.key)
     )
     changed_at = max([market.closed_at, *(each.observed_at for each in texts)])
     before = bisect_left(session.journal, changed_at, key=attrgetter("observed_at"))

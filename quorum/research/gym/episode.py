@@ -140,16 +140,18 @@ class Observer:
     def apply(self, event: Event) -> None:
         """Update the news that the policy sees from one event: a new tweet or article, or the result of its check."""
         reader = self._reader
-        quoted = self._reader.texts.quoted
+        quoted = self._reader.texts.quotable
         reader.now = event.observed_at
         if type(event) is TweetPosted:
-            text_window.keep_wording(reader, event, event.author, event.text)
+            text_window.store_for_prompts(reader, event, event.author, event.text)
         elif type(event) is NewsPublished:
-            text_window.keep_wording(reader, event, event.source, ". ".join(filter(None, (event.title, event.text))))
+            text_window.store_for_prompts(
+                reader, event, event.source, ". ".join(filter(None, (event.title, event.text)))
+            )
         elif type(event) is NewsVetted:
-            text_window.include(reader, event)
+            text_window.release_to_voters(reader, event)
         elif type(event) is NewsFlagged and event.was_vetted:
-            text_window.unquote(reader, event.cause)
+            text_window.withhold_from_prompts(reader, event.cause)
         elif type(event) is NewsDiscarded and quoted and quoted[-1].id == event.cause:
             quoted.pop()
 

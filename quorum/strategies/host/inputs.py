@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import extend
+from quorum.agents.ingestion.bars import merge_into_bar
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import count_and_mean_sentiment
 from quorum.agents.instrument import InstrumentState
@@ -384,8 +384,7 @@ class StrategyInputs:
         index = instrument.index
         forming = self._forming[instrument.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
-            longer: list[Candle] = []
-            forming[length_s] = extend(forming.get(length_s), part, instrument.calendar, length_s, longer)
+            forming[length_s], longer = merge_into_bar(forming.get(length_s), part, instrument.calendar, length_s)
             for bar in longer:
                 group = overdue if bar.end <= part.start else bars
                 group.append((timeframe, index, self._bar_makers[timeframe][index].make(bar, index)))

@@ -125,7 +125,7 @@ def test_a_flood_about_one_symbol_keeps_the_texts_of_another(monkeypatch: pytest
     quiet = tweet(1, "a win", key="ETH")
     flood = [tweet(2, f"a {word}", i) for i, word in enumerate(("rally", "boom", "gain", "loss"))]
     scene.send(quiet, *flood)
-    assert [each.id for each in scene.desk.texts.quoted] == [quiet.id, flood[2].id, flood[3].id]
+    assert [each.id for each in scene.desk.texts.quotable] == [quiet.id, flood[2].id, flood[3].id]
 
 
 def test_news_without_a_question_starts_no_cooldown() -> None:

@@ -322,7 +322,7 @@ def tone_at(desk: Desk, now: int, instrument: str = BTC) -> tuple[int, float]:
 
 def vet(desk: Desk, minutes: float, source: str = "s", score: float = 0.5) -> None:
     desk.now = at(minutes)
-    text_window.include(desk, make_input(NewsVetted, minutes, "BTC", source=source, sentiment=score))
+    text_window.release_to_voters(desk, make_input(NewsVetted, minutes, "BTC", source=source, sentiment=score))
 
 
 def test_the_tone_is_the_mean_over_the_text_window() -> None:
@@ -347,10 +347,10 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
     desk = new_desk(BOOK)
     for i in range(MAX_TEXTS + 50):
         vet(desk, i / 1000)
-    assert len(desk.texts.tones) == MAX_TEXTS
-    assert desk.texts.tones[-1][0] == at((MAX_TEXTS + 49) / 1000)
+    assert len(desk.texts.sentiments) == MAX_TEXTS
+    assert desk.texts.sentiments[-1][0] == at((MAX_TEXTS + 49) / 1000)
     vet(desk, 1000)
-    assert len(desk.texts.tones) == 1
+    assert len(desk.texts.sentiments) == 1
 
 
 @pytest.mark.parametrize(

@@ -29,31 +29,34 @@ class EmbeddedAlerter(Alerting):
         self._store = event_log.store
 
     def _open_outbox(self) -> Outbox:
-        return Outbox(self._dispatch.routes, self._record, self._event_log.events(NOTICES, ""))
+        return Outbox(self._dispatch.routes, self._store_changes, self._event_log.events(NOTICES, ""))
 
-    def _record(self, changes: Sequence[Change]) -> None:
+    def _store_changes(self, changes: Sequence[Change]) -> None:
         """Store the outbox's changes in one commit. A string is the key of a notice to delete."""
         events = [(NOTICES, change) for change in changes if not isinstance(change, str)]
         deleted = [f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
         self._store.append(events, time.time_ns(), deleted=deleted)
 
     def _scan(self, outbox: Outbox) -> Generator[bool]:
-        """Read the log's new rows for ever, and yield each time that its end is reached."""
+        """Check the log's new rows for conditions to notify of, for ever. Yield True each time its end is reached."""
         store = self._store
         now = time.time_ns()
 
-        # Rows up to the positions in `scanned` do not count as new. Earlier equity marks are still read.
-        after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
-        scanned = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED} | outbox.offsets
-        marks = min(scanned[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
-        cursor = Cursor(store, after | scanned | {PORTFOLIO: marks})
+        # A row up to its topic's scanned position is history, and causes no notice. The outbox has the last run's
+        # positions; a first run goes back `FIRST_SCAN_NS`. Equity marks are read from further back, as history.
+        start_positions = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
+        scanned_positions = {
+            topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED
+        } | outbox.offsets
+        equity_marks_start = min(scanned_positions[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
+        cursor = Cursor(store, start_positions | scanned_positions | {PORTFOLIO: equity_marks_start})
 
         while True:
             for row in chain.from_iterable(cursor.catch_up()):
                 if row.topic == JOURNAL:
                     self._conditions.on_journal(row.value, row.written_at)
                 else:
-                    is_new = row.topic in SCANNED and row.position > scanned[row.topic]
+                    is_new = row.topic in SCANNED and row.position > scanned_positions[row.topic]
                     self._on_event(store.event(row), outbox, is_new=is_new)
             self._offsets = {topic: cursor.after[topic] for topic in SCANNED}
             yield True

@@ -45,10 +45,12 @@ class EmbeddedArchiver(WorkerService):
         self._archived = event_log.store.archived
         self._lake = self._archived.lake
         self._clock = clock
-        self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
-        self._is_tidy = False
-        self._alerted_on = 0
-        self._end: StoredEvent | None = None
+        self._upload_location = f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}" if lake else ""
+        self._is_up_to_date = False
+        """Whether every archived segment's rows are deleted and its files uploaded. It is unknown at the start."""
+        self._last_alert_day = 0
+        """The day of the last alert, counted from 1970."""
+        self._segment_end: StoredEvent | None = None
         """The last row of the next segment, once that is known."""
 
     def turns(self) -> Turns:
@@ -63,74 +65,89 @@ class EmbeddedArchiver(WorkerService):
                 for _ in self.steps():
                     yield PAUSE_S
             except (QuorumError, OSError) as error:
-                self._report(error)
+                self._report_failure(error)
                 yield RETRY_S
 
     def steps(self) -> Iterator[None]:
-        """Archive, delete and upload the rows that are due, yielding between short steps.
+        """Archive the log's old rows, delete them from SQLite, and upload their files, yielding between short steps.
 
         Raises LogError, StoreError or OSError.
         """
-        if not self._is_tidy:
-            yield from self._archived.prune()  # first, because it makes room
-        while self._write_segment():
-            self._is_tidy = False
+        # Deleting what an interrupted pass has left comes first, because it makes room on the disk.
+        if not self._is_up_to_date:
             yield from self._archived.prune()
-        if not self._is_tidy and self._archived.newest_manifest():
-            EmbeddedWatcher.save(self._store)  # an upgrade may have made the last one useless
+
+        while self._archive_next_segment():
+            self._is_up_to_date = False
+            yield from self._archived.prune()
+
+        if not self._is_up_to_date and self._archived.newest_manifest():
+            EmbeddedWatcher.save(self._store)  # an upgrade may have made the cached overview useless
             yield from self._upload()
-        self._is_tidy = True
+        self._is_up_to_date = True
 
-    def _needed_from(self) -> int:
+    def _first_needed_position(self) -> int:
         """Return the first position that a restart of the book may read. Rows from there on must stay in SQLite."""
+        # A restart reads the snapshot and the journal after it, the inputs that are not yet journaled, and the newest
+        # journal records, by whose ids it recognizes a repeated input.
         store = self._store
-        saved = store.last(SNAPSHOTS)
-        waiting = store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
-        remembered = store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)
-        return min(remembered, saved.position if saved else 0, *(row.position for row in waiting))
+        snapshot = store.last(SNAPSHOTS)
+        unread_inputs = store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        recent_ids_position = store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)
 
-    def _write_segment(self) -> bool:
-        """Archive the next segment of rows if it is full, old and no longer needed. Return whether it was.
+        snapshot_position = snapshot.position if snapshot else 0
+        return min(recent_ids_position, snapshot_position, *(row.position for row in unread_inputs))
 
-        Its end depends only on the rows, so a repeat writes the same files.
+    def _archive_next_segment(self) -> bool:
+        """Write the next `SEGMENT_BYTES` of rows to Parquet if all are old and no restart needs them.
+
+        Return whether that was done.
         """
-        if not (needed := self._needed_from()):
+        first_needed = self._first_needed_position()
+        if first_needed == 0:  # a restart would read the log from its beginning
             return False
 
-        previous = self._archived.newest_manifest()
-        first = previous.last + 1 if previous else 1
-        if not self._end or self._end.position < first:
-            self._end = self._archived.row_after_bytes(first, SEGMENT_BYTES)
-        end = self._end
-        if not end or end.written_at > self._clock() - RECENT_NS or end.position >= needed:
+        # The segment's end depends only on the rows, so a repeat after a crash writes the same files.
+        previous_manifest = self._archived.newest_manifest()
+        first = previous_manifest.last + 1 if previous_manifest else 1
+        if not self._segment_end or self._segment_end.position < first:
+            self._segment_end = self._archived.row_after_bytes(first, SEGMENT_BYTES)
+        last_row = self._segment_end
+        if not last_row or last_row.written_at > self._clock() - RECENT_NS or last_row.position >= first_needed:
             return False
 
-        EmbeddedWatcher.save(self._store)  # while its rows are still at hand
-        self._archived.add_segment(write_in_child(self._store, first, end.position))
+        EmbeddedWatcher.save(self._store)  # the overview is cached while its rows are still in SQLite
+        self._archived.add_segment(write_in_child(self._store, first, last_row.position))
         return True
 
     def _upload(self) -> Iterator[None]:
-        """Bring all files to the lake, each manifest after its files. Then delete the copies in the book's folder."""
-        if not self._place:
+        """Upload the archived files to the lake, if there is one, and delete their copies in the book's folder.
+
+        They go in the order of writing, so no manifest arrives before its files. This yields after each upload.
+        """
+        if not self._upload_location:
             return
-        local = {each.key for each in self._lake.local.list("")}
+        local_names = {stored_object.key for stored_object in self._lake.local.list("")}
         for file in self._archived.files():
-            if file.place != self._place:
-                self._lake.write(file.name, self._lake.read(file), self._place)
-                moved = file._replace(place=self._place)
-                self._lake.read(moved)  # checks the uploaded copy against its digest
-                self._archived.relocate(moved)
+            if file.place != self._upload_location:
+                self._lake.write(file.name, self._lake.read(file), self._upload_location)
+                uploaded = file._replace(place=self._upload_location)
+                self._lake.read(uploaded)  # checks the uploaded copy against its digest
+                self._archived.relocate(uploaded)
                 yield
-            if file.name in local:
+            if file.name in local_names:
                 self._lake.local.delete(file.name)
 
-    def _report(self, error: Exception) -> None:
-        """Log a failure, and raise an alert once a day. The sentinel reports a log that cannot be written."""
+    def _report_failure(self, error: Exception) -> None:
+        """Log a failure to archive, and raise an alert at most once a day."""
         now = self._clock()
         book = self._log.book
         text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
         log.warning(text)
-        if (day := now // NS_PER_DAY) != self._alerted_on and not self._store.failure:
+
+        # If the log itself cannot be written, neither can this alert. The sentinel reports that.
+        day = now // NS_PER_DAY
+        if day != self._last_alert_day and not self._store.failure:
             alert = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, severity="warning", text=text)
             self._log.publisher(self._clock).publish([alert])
-            self._alerted_on = day
+            self._last_alert_day = day

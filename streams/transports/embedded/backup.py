@@ -11,44 +11,54 @@ from quorum.streams.transports.embedded.database import FILE
 from quorum.streams.transports.embedded.parquet_tier import Lake, PartFile
 from quorum.streams.transports.embedded.store import LOCK, SqliteStore
 
-MARK = "backup-of"
+SOURCE_FILE = "backup-of"
 """File that names the log of which a folder is a backup."""
 
 
-def back_up(store: SqliteStore, out: Path) -> None:
-    """Write a backup into a new folder, or update an earlier one, which stays usable until this one is complete.
+def back_up(store: SqliteStore, destination: Path) -> None:
+    """Copy a book's log into a new folder, or update an earlier backup, which stays usable until this one is complete.
 
-    Raises QuorumError if `out` has anything else or cannot be written, and LogError if a part is missing or changed.
+    Raises QuorumError if `destination` has anything else or cannot be written, and LogError if an archived file is
+    missing or changed.
     """
-    source = store.lake_id.encode()
+    log_id = store.lake_id.encode()
+    source_path = destination / SOURCE_FILE
     try:
-        out.mkdir(0o700, parents=True, exist_ok=True)
-        is_earlier = (out / MARK).is_file() and (out / MARK).read_bytes() in (source, b"")
-        if (out / LOCK).exists() or (any(out.iterdir()) and not is_earlier):
-            raise QuorumError(f"{out} is neither empty nor a backup of this log; choose another folder")
+        destination.mkdir(0o700, parents=True, exist_ok=True)
 
-        with (out / MARK).open("ab", buffering=0) as mark:
-            lock_file(mark, wait=True)
-            mark.truncate(0)
-            mark.write(source)
-            with atomic_write(out / FILE) as copy:
+        # An interrupted backup may have left an empty id. A lock file shows that a book has run in the folder.
+        is_earlier_backup = source_path.is_file() and source_path.read_bytes() in (log_id, b"")
+        if (destination / LOCK).exists() or (any(destination.iterdir()) and not is_earlier_backup):
+            raise QuorumError(f"{destination} is neither empty nor a backup of this log; choose another folder")
+
+        with source_path.open("ab", buffering=0) as source_file:
+            lock_file(source_file, wait=True)  # one backup into this folder at a time
+            source_file.truncate(0)
+            source_file.write(log_id)
+            with atomic_write(destination / FILE) as copy:
                 store.database.copy_to(copy)
-                _complete(store, copy)
+                _make_self_contained(store, copy)
                 sync(copy)
-            sync(out)
+            sync(destination)
     except (OSError, sqlite3.Error) as error:
-        raise LogError(f"{out}: the backup cannot be written: {error}; check the space and the permissions") from None
+        raise LogError(
+            f"{destination}: the backup cannot be written: {error}; check the space and the permissions"
+        ) from None
 
 
-def _complete(store: SqliteStore, copy: Path) -> None:
-    """Put the archived files that a copied log lists beside it, and have it choose a new `lake_id` at its start."""
+def _make_self_contained(store: SqliteStore, copy: Path) -> None:
+    """Make the SQLite file `copy` independent of the original log in `store`, and of that log's archive."""
     lake = Lake(copy.parent)
     with closing(sqlite3.connect(copy, isolation_level=None)) as connection:
         connection.execute("PRAGMA journal_mode = OFF")
+
+        # The archived files that the copy lists go into its own folder, for which an empty location stands.
         if connection.execute("SELECT 1 FROM facts WHERE name = 'archived'").fetchall():
             for file in map(PartFile._make, connection.execute("SELECT * FROM parts")):
                 if not lake.has(file):
                     lake.write(file.name, store.archived.content_of(file))
             connection.execute("UPDATE parts SET place = ''")
+
+        # A book started from the copy chooses a new id, so that it cannot overwrite the original's archive.
         connection.execute("INSERT OR REPLACE INTO facts VALUES ('lake_id', '')")
         connection.execute("PRAGMA journal_mode = WAL")

@@ -1,7 +1,8 @@
 """The SQLite file of one book: its tables, and the connections to it.
 
-A commit is on the disk before it returns. The table `events` has the rows in the order of writing, and `facts` has a
-few values about the log.
+A commit is on the disk before it returns. The table `events` has the rows in the order of writing, and `facts` has the
+log's metadata. An event's `position` numbers it among the events of all topics. Its `stream` indexes journal records by
+their source (see `store.stream_of`). Its `slot` is set in topics that keep only the newest event per key.
 """
 
 import secrets
@@ -18,7 +19,7 @@ from quorum.schemas.errors import LogError
 
 FILE = BOOK_LOG
 FORMAT = 1
-FORMAT_WITH_PARTS = 2
+FORMAT_WITH_ARCHIVE = 2
 """Format versions of the SQLite file, before and after any rows have been archived to Parquet.
 
 The second makes older software, which cannot read the archive, refuse the file.
@@ -28,6 +29,7 @@ PAGE = 2_000
 BUSY_S = 10.0
 _CACHED_STATEMENTS = 40
 LAST_POSITION = 1 << 62
+"""A number above every position, time and count of rows, which stands for "no limit" in a query."""
 _SCHEMA = """
 BEGIN;
 CREATE TABLE events (
@@ -54,12 +56,12 @@ class Database:
     """Runs SQL on a book's file. Any thread may use it. Its methods raise LogError if SQLite fails."""
 
     def __init__(self, folder: Path) -> None:
-        """Nothing is opened or created yet."""
+        """Prepare to use the SQLite file in a book's folder. Nothing is opened or created yet."""
         self.folder = folder
         self.path = folder / FILE
-        self._idle: list[sqlite3.Connection] = []
-        self._writing = threading.Lock()
-        weakref.finalize(self, _close, self._idle)
+        self._idle_connections: list[sqlite3.Connection] = []
+        self._write_lock = threading.Lock()
+        weakref.finalize(self, _close_all, self._idle_connections)
 
     def query(self, sql: str, *values: object) -> list[Any]:
         """Run one statement, and return its rows."""
@@ -68,13 +70,13 @@ class Database:
 
     def change(self, sql: str, *values: object) -> None:
         """Run one statement that writes, after this process's other writers."""
-        with self._writing:
+        with self._write_lock:
             self.query(sql, *values)
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
         """Lend a connection, while this process's other writers wait."""
-        with self._writing, self._connection() as connection:
+        with self._write_lock, self._connection() as connection:
             yield connection
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
@@ -92,37 +94,39 @@ class Database:
 
     def close(self) -> None:
         """Close the connections that are not in use. A later call opens new ones."""
-        _close(self._idle)
+        _close_all(self._idle_connections)
 
     def create(self) -> None:
         """Create the SQLite file. It is built under another name, so that no crash leaves half of one."""
-        part = self.path.with_suffix(".part")
-        for leftover in (*self.folder.glob(f"{part.name}*"), *self.folder.glob(f"{FILE}-*")):
+        temporary = self.path.with_suffix(".part")
+        # SQLite would apply a write-ahead log that a deleted file has left behind to the new one.
+        for leftover in (*self.folder.glob(f"{temporary.name}*"), *self.folder.glob(f"{FILE}-*")):
             leftover.unlink()
-        with self._translated():
-            connection = sqlite3.connect(part, isolation_level=None)
+
+        with self._as_log_errors():
+            connection = sqlite3.connect(temporary, isolation_level=None)
             try:
                 connection.executescript(_SCHEMA.format(id=secrets.token_hex(8), format=FORMAT))
             finally:
                 connection.close()
-        part.replace(self.path)  # the first commit creates the write-ahead log, and so syncs the folder
+        temporary.replace(self.path)  # the first commit creates the write-ahead log, and so syncs the folder
 
     @contextmanager
-    def _translated(self) -> Iterator[None]:
+    def _as_log_errors(self) -> Iterator[None]:
         """Turn a SQLite error within the block into a LogError that says what to do."""
         try:
             yield
         except sqlite3.Error as error:
-            is_damaged = type(error) is sqlite3.DatabaseError
+            is_damaged = type(error) is sqlite3.DatabaseError  # other failures have subclasses
             advice = "restore it from a backup" if is_damaged else "check the disk's free space and the permissions"
             raise LogError(f"{self.path}: {error}; {advice}") from None
 
     @contextmanager
     def _connection(self) -> Iterator[sqlite3.Connection]:
         """Lend a connection. One that has failed is closed, which also rolls back its transaction."""
-        with self._translated():
+        with self._as_log_errors():
             try:
-                connection = self._idle.pop()
+                connection = self._idle_connections.pop()
             except IndexError:
                 connection = self._connect()
             try:
@@ -130,7 +134,7 @@ class Database:
             except BaseException:
                 connection.close()
                 raise
-            self._idle.append(connection)
+            self._idle_connections.append(connection)
 
     def _connect(self) -> sqlite3.Connection:
         """Open a connection whose commits are durable. Raises LogError if the file has an unknown format."""
@@ -144,8 +148,10 @@ class Database:
             uri=True,
         )
         try:
+            # A commit must survive a power cut. On macOS, that takes `fullfsync`. Each connection caches 512 KiB.
             connection.executescript("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA cache_size = -512;")
-            if connection.execute("PRAGMA user_version").fetchone()[0] not in (FORMAT, FORMAT_WITH_PARTS):
+            (file_format,) = connection.execute("PRAGMA user_version").fetchone()
+            if file_format not in (FORMAT, FORMAT_WITH_ARCHIVE):
                 raise LogError(f"{self.path}: not a log of this version of Quorum; use the version that wrote it")  # noqa: TRY301
         except BaseException:
             connection.close()
@@ -153,6 +159,6 @@ class Database:
         return connection
 
 
-def _close(connections: list[sqlite3.Connection]) -> None:
+def _close_all(connections: list[sqlite3.Connection]) -> None:
     while connections:
         connections.pop().close()

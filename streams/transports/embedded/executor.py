@@ -6,6 +6,7 @@ The lock on the book's folder prevents a second executor.
 from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from itertools import chain
+from typing import NamedTuple
 
 from quorum.agents.executor.core import replayed
 from quorum.agents.executor.messages import Halt
@@ -28,8 +29,17 @@ from quorum.streams.workers.sequencer.clock import SteadyClock
 SAVE_EVERY_EVENTS = 1_000
 REMEMBERED_EVENTS = 10_000
 """Number of events among which a saved state recognizes a repeat. Unlike Kafka, the file itself repeats none."""
-_Replay = tuple[ExecutorState, ExecutorState, list[tuple[type[Event], str]], dict[str, int]]
-"""A cached replay: the state at its start, that at its end, the last events applied, and the positions read."""
+
+
+class _CachedReplay(NamedTuple):
+    """The result of applying the log's orders and fills to an executor's state, from which a later replay continues."""
+
+    initial_state: ExecutorState
+    final_state: ExecutorState
+    applied_ids: list[tuple[type[Event], str]]
+    """The type and id of the last events that were applied, by which a repeat is recognized."""
+    positions: dict[str, int]
+    """The last position that was read in each topic."""
 
 
 class EmbeddedVenueExecutor(Executing):
@@ -45,7 +55,7 @@ class EmbeddedVenueExecutor(Executing):
         clock: SteadyClock,
         check: Callable[[], None] = lambda: None,
     ) -> None:
-        """Until `check` raises no VenueError, the executor only reports that error."""
+        """Create the executor for the venue `name`. While `check` raises VenueError, it only reports that error."""
         super().__init__(event_log, book, name, venue, health, clock)
         self._store = event_log.store
         self._check = check
@@ -69,30 +79,33 @@ class DriverLog:
         self._clock = clock
         self._cursor = Cursor(store, {ORDERS: 0, FILLS: 0})
         self._cache = Cache(store, f"executor-{venue}", (ORDERS, FILLS))
-        self._start: ExecutorState | None = None
-        self._unsaved = 0
+        self._initial_state: ExecutorState | None = None
+        self._events_since_cached = 0
 
     def replayed(self, start: ExecutorState) -> ExecutorState:
-        """Return the executor's state after replaying the log from `start`.
+        """Return the executor's state after applying the log's orders and fills to the initial state `start`.
 
-        A cached replay with the same `start` is continued and saved again. The cache holds only what follows from the
-        log, never the running driver's state.
+        A cached replay from the same initial state is continued, and cached again. The cache has only what follows from
+        the log, never the running executor's state.
         """
-        saved: _Replay | None = self._cache.load()
-        cached_start = saved[0] if saved else None
-        if not saved or cached_start != start:
-            saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
-        self._start, state, known, self._cursor.after = saved
+        replay: _CachedReplay | None = self._cache.load()
+        if not replay or replay.initial_state != start:
+            replay = _CachedReplay(start, deepcopy(start), [], {ORDERS: 0, FILLS: 0})
+        self._initial_state = replay.initial_state
+        self._cursor.after = replay.positions
+        state = replay.final_state
 
         events = self.read()
-        applied = dict.fromkeys(known)
-        self._unsaved = 0
-        replayed(state, events, applied)
+        applied_ids = dict.fromkeys(replay.applied_ids)
+        self._events_since_cached = 0
+        replayed(state, events, applied_ids)
 
+        # Only a long replay is worth caching. Booked trades and old ids are dropped, so the cache does not grow.
         if len(events) >= SAVE_EVERY_EVENTS:
             for instrument in state.instruments.values():
                 forget_booked(instrument)
-            self._cache.save((start, state, list(applied)[-REMEMBERED_EVENTS:], self._cursor.after))
+            recent_ids = list(applied_ids)[-REMEMBERED_EVENTS:]
+            self._cache.save(_CachedReplay(start, state, recent_ids, self._cursor.after))
         return state
 
     def read(self) -> list[Event]:
@@ -105,13 +118,15 @@ class DriverLog:
 
     def append(self, events: Sequence[Event]) -> None:
         self._store.append([(FILLS, event) for event in events], self._clock())
-        self._unsaved += len(events)
+        self._events_since_cached += len(events)
         metrics.executed(events)
 
     def report(self, report: ExecutorReported) -> None:
         self._store.append([(EXECUTORS, report)], self._clock())
-        if self._start and self._unsaved >= SAVE_EVERY_EVENTS:  # here, no placement waits to be sent
-            self.replayed(self._start)
+
+        # This is a good time to bring the cache up to date, because no placement waits to be sent.
+        if self._initial_state and self._events_since_cached >= SAVE_EVERY_EVENTS:
+            self.replayed(self._initial_state)
 
 
 class EmbeddedHalts:
@@ -121,8 +136,10 @@ class EmbeddedHalts:
     """
 
     def __init__(self, store: SqliteStore, deployment: str) -> None:
-        progress = store.last(PROGRESS)
-        start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
+        """Start with the commands written shortly before the desk's last progress report, since clocks may differ."""
+        start = 0
+        if progress := store.last(PROGRESS):
+            start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS)
         self._store = store
         self._deployment = deployment
         self._cursor = Cursor(store, {CONTROL: start})

@@ -35,11 +35,14 @@ class EmbeddedGateway(WorkerService):
         self._log = event_log
         self._clock = clock
         self._books = books_with_callable_models(books)
-        self._since = clock() - HISTORY_NS
+        self._history_start = clock() - HISTORY_NS
 
     def turns(self) -> Turns:
         """Answer the book's questions until stopped. Raises LogError if the SQLite file cannot be read or written."""
-        with closing(self.open()) as answering, closing(self._log.tail(REQUESTS, since=self._since)) as requests:
+        with (
+            closing(self.open()) as answering,
+            closing(self._log.tail(REQUESTS, since=self._history_start)) as requests,
+        ):
             with until_stopped():
                 while True:
                     yield 0
@@ -51,24 +54,29 @@ class EmbeddedGateway(WorkerService):
         publish = self._log.publisher(self._clock).publish
         answering = Answering(self._books, publish, self._clock, outside=live_clients(self._log))
 
-        calls = [call for call in self._recent(CALLS) if isinstance(call, ModelCall)]
+        # A restart must not reset the budgets, nor pay again for a question that has its verdict.
+        calls = [call for call in self._recent_events(CALLS) if isinstance(call, ModelCall)]
         for account in answering.accounts.values():
             for call in calls:
                 account.budget.apply(call)
-            account.log = self
+            account.log = self  # so each model call is stored through `append`
 
-        verdicts = [each for each in self._recent(VERDICTS) if isinstance(each, VerdictGiven | VerdictFailed)]
+        verdicts = [event for event in self._recent_events(VERDICTS) if isinstance(event, VerdictGiven | VerdictFailed)]
         answering.remember([call for call in calls if isinstance(call, ModelCallStarted)], verdicts)
         return answering
 
     def answer(self, answering: Answering, requests: Sequence[Event]) -> None:
         """Start the model calls and document searches that `requests` ask for, and store the results that are ready."""
-        questions = (each for each in requests if self._books and isinstance(each, QuestionAsked))
+        # The desk itself ends a question that is past its deadline, so an answer would be wasted.
+        questions = [event for event in requests if isinstance(event, QuestionAsked)] if self._books else []
         for request in requests_of(questions).values():
             if request.deadline_at > self._clock() and not answering.is_answered(request.id):
                 answering.ask(request)
-        for search in (each for each in requests if isinstance(each, PassagesRequested)):
-            answering.searching.start(search)
+
+        for event in requests:
+            if isinstance(event, PassagesRequested):
+                answering.searching.start(event)
+
         answering.step()
         for account in answering.accounts.values():
             account.update_metrics()
@@ -84,5 +92,5 @@ class EmbeddedGateway(WorkerService):
             if isinstance(event, ModelCallStarted):
                 raise
 
-    def _recent(self, topic: str) -> Iterator[Event]:
-        return chain.from_iterable(self._log.tail(topic, since=self._since).catch_up())
+    def _recent_events(self, topic: str) -> Iterator[Event]:
+        return chain.from_iterable(self._log.tail(topic, since=self._history_start).catch_up())

@@ -1,10 +1,10 @@
-"""Sequencer, desk and paper executor of one book, as three steps of one turn.
+"""Runs the sequencer, the desk and the paper executor of one book in one thread, on its SQLite log.
 
     inputs ─▶ Intake, JournalNumbering ─▶ BookRunner ─▶ strategy ─▶ BookRunner ─▶ PaperBook ─▶ one commit
 
-The steps are those of the roles on Kafka. A turn's records and all that follows from them are committed together, and
-nobody sees them before. So the log never has an order without its cause. If a commit fails, the state in memory is
-dropped and built again from the log, as after a crash.
+One pass through these steps is a *turn*. The steps are those of the roles on Kafka. A turn's records and all that
+follows from them are committed together, and nobody sees them before. So the log never has an order without its cause.
+If a commit fails, the state in memory is dropped and built again from the log, as after a crash.
 
 In a busy market, a turn on which nobody acts waits for a later turn's commit, so the disk is free for an order.
 """
@@ -45,53 +45,62 @@ from quorum.streams.workers.strategy.worker import JournalBatch
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
-"""Longest delay, in seconds, of a commit that writes only to the non-urgent topics in `_MAY_WAIT`."""
-_MAY_WAIT = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
-Written = list[tuple[str, Event]]
+"""Longest delay, in seconds, of a commit that writes only to the non-urgent topics in `_NON_URGENT_TOPICS`."""
+_NON_URGENT_TOPICS = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
+EventsWithTopics = list[tuple[str, Event]]
 """Events to store, each with its topic."""
 log = getLogger("quorum.desk")
 
 
 @dataclass
 class Uncommitted:
-    """What the host has read and produced since its last commit."""
+    """What the runner has read and produced since its last commit."""
 
-    written: Written = field(default_factory=list)
-    emitted: list[Event] = field(default_factory=list)
+    to_store: EventsWithTopics = field(default_factory=list)
+    """All events that the next commit stores."""
+    desk_events: list[Event] = field(default_factory=list)
     """The uncommitted events that the desk has produced."""
-    queued: int = 0
-    """Number of inputs that were read from the inbox."""
+    inbox_count: int = 0
+    """The number of inputs that were read from the inbox."""
     inputs_read: int = 0
-    """Position of the last stored input that was read; 0 if none was."""
-    topics: list[str] = field(default_factory=list)
-    """The topic of each input that was read."""
+    """The position of the last input that was read from SQLite; 0 if none was."""
+    input_topics: list[str] = field(default_factory=list)
+    """The topic of each input that was read, for the metrics."""
 
-    def add(self, written: Written, inputs: Iterable[RawRecord], queued: int, stored: Sequence[StoredEvent]) -> None:
-        """Add what one iteration of the host's loop has read and produced."""
-        self.written += written
-        self.topics += (raw.topic for raw in inputs)
-        self.queued += queued
-        self.inputs_read = stored[-1].position if stored else self.inputs_read
+    def add(
+        self,
+        to_store: EventsWithTopics,
+        inputs: Iterable[RawRecord],
+        inbox_count: int,
+        input_rows: Sequence[StoredEvent],
+    ) -> None:
+        """Add a turn's output and `inputs`. `inbox_count` came from the inbox, and `input_rows` from SQLite."""
+        self.to_store += to_store
+        self.input_topics += (record.topic for record in inputs)
+        self.inbox_count += inbox_count
+        if input_rows:
+            self.inputs_read = input_rows[-1].position
 
 
 class TradingState:
     """A book's desk and its paper account, restored from the snapshots and the journal in its SQLite log."""
 
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
-        """Restore the desk and the account from their snapshots, and repeat the journal since. This writes nothing."""
+        """Restore the desk and the account from their snapshots, and replay the journal since. This writes nothing."""
         self._log = event_log
         store = event_log.store
-        self.desk, self.account, self.position = self._restore()
-        self._has_account = True
-        self._differences: list[Event] = []
+        self.desk, self.account, self.position = self._restore_snapshots()
+        self._is_account_working = True
+        self._halt_events: list[Event] = []
+        """The event that halts the book after the paper account has failed, until `answers` has returned it."""
 
         # The account must not give the answers again that the log already has.
-        produced = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
-        self.account.mark_produced([each for each in map(store.event, produced) if isinstance(each, Answer)])
+        stored_answers = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
+        self.account.mark_produced([event for event in map(store.event, stored_answers) if isinstance(event, Answer)])
         if progress := store.last(PROGRESS):
-            self._repeat(cast("JournalProcessed", store.event(progress)), now)
+            self._replay_journal(cast("JournalProcessed", store.event(progress)), now)
 
-    def _restore(self) -> tuple[BookRunner, PaperBook, int]:
+    def _restore_snapshots(self) -> tuple[BookRunner, PaperBook, int]:
         """Return the desk and the paper account from their snapshots, and the log position to continue after.
 
         Without a usable pair of snapshots, both are new and the position is 0.
@@ -100,24 +109,27 @@ class TradingState:
         name = self._log.book
         desk = BookRunner(name)
         account = PaperBook(name, is_live=True)
-        saved = store.last(SNAPSHOTS)
-        saved_account = store.last(ACCOUNTS)
-        if saved and saved_account:
-            state, account_state = (cast("StateSaved", store.event(row)) for row in (saved, saved_account))
-            if state.seq == account_state.seq and desk.restore(state) and account.restore(account_state):
-                return desk, account, saved.position
+        desk_row = store.last(SNAPSHOTS)
+        account_row = store.last(ACCOUNTS)
+        if desk_row and account_row:
+            desk_state = cast("StateSaved", store.event(desk_row))
+            account_state = cast("StateSaved", store.event(account_row))
+            # Both continue from one position, so their snapshots must reflect the same journal record.
+            if desk_state.seq == account_state.seq and desk.restore(desk_state) and account.restore(account_state):
+                return desk, account, desk_row.position
             log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
 
-        # The new desk notes the last other release that ran the book, so that the takeover is logged.
+        # A failed restore may have changed the desk, so a new one starts. It remembers the last other release
+        # that ran the book, so that the takeover is logged.
         desk = BookRunner(name)
-        for change in (each for each in self._log.events(BOOKS, name) if isinstance(each, SoftwareChanged)):
+        for change in (event for event in self._log.events(BOOKS, name) if isinstance(event, SoftwareChanged)):
             software = Software(change.version, change.code_sha256)
             if software != this_software():
                 desk.software = software
         return desk, PaperBook(name, is_live=True), 0
 
-    def _repeat(self, published: JournalProcessed, now: int) -> None:
-        """Decide again on the journal records that the desk's last progress report, `published`, covers.
+    def _replay_journal(self, last_progress: JournalProcessed, now: int) -> None:
+        """Decide again on the journal records that the desk's last progress report, `last_progress`, covers.
 
         Their output is already stored, so this only rebuilds the state. If the output now differs, as it may after an
         upgrade, the book is stopped.
@@ -126,44 +138,48 @@ class TradingState:
         desk = self.desk
         for rows in store.pages({JOURNAL: self.position}):
             page = [(row, store.event(row)) for row in rows]
-            decided = [(row, record) for row, record in page if record.seq <= published.seq]
-            committed_at = {record.seq: row.written_at for row, record in decided}
-            self.decide([record for _, record in decided], committed_at.get)
-            if decided:
-                last_row, _ = decided[-1]
+            covered = [(row, record) for row, record in page if record.seq <= last_progress.seq]
+            committed_at = {record.seq: row.written_at for row, record in covered}
+            self.decide([record for _, record in covered], committed_at.get)
+            if covered:
+                last_row, _ = covered[-1]
                 self.position = last_row.position
-            if len(decided) < len(rows) or desk.failure:
+            has_reached_report = len(covered) < len(rows)
+            if has_reached_report or desk.failure:
                 break
 
         # A progress report's id contains a hash of all events that the desk has emitted.
-        if desk.processed().id != published.id:
-            desk.stop(desk.takeover_error(published), now)
+        if desk.processed().id != last_progress.id:
+            desk.stop(desk.takeover_error(last_progress), now)
 
-    def decide(self, records: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
-        """Pass journal records to the desk and return the events that it produces.
+    def decide(self, records: Sequence[Event], commit_time_of: Callable[[int], int | None]) -> list[Event]:
+        """Pass journal records to the desk, pass its orders to the paper account, and return the desk's events.
 
-        The paper account receives each order as of the time at which the record that caused it was committed.
+        `commit_time_of` returns when the record with a `seq` was committed. An order counts as sent at that time.
         """
         emitted = self.desk.feed(records)
-        if self._has_account:
+        if self._is_account_working:
             try:
-                self._execute([record for record in records if record.seq <= self.desk.seq], emitted, sent_at)
+                self._feed_account(
+                    [record for record in records if record.seq <= self.desk.seq], emitted, commit_time_of
+                )
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
-                self._differences = [self.account.halt_after_failure(error, self.desk.now)]
-                self._has_account = False
+                self._halt_events = [self.account.halt_after_failure(error, self.desk.now)]
+                self._is_account_working = False
         return emitted
 
-    def _execute(
-        self, records: Sequence[Event], emitted: Sequence[Event], sent_at: Callable[[int], int | None]
+    def _feed_account(
+        self, records: Sequence[Event], emitted: Sequence[Event], commit_time_of: Callable[[int], int | None]
     ) -> None:
         """Pass journal records to the paper account, with the orders and settings that the desk has emitted."""
         account = self.account
         for record in records:
             account.add_record(0, record)  # 0 stands for the Kafka offset, here and below
         for event in emitted:
-            if (topic := TOPIC_OF[type(event)]) == ORDERS:
-                account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
+            topic = TOPIC_OF[type(event)]
+            if topic == ORDERS:
+                account.add_order(0, cast("Order", event), commit_time_of(event.seq) or 0)
             elif topic == BOOKS:
                 account.add_settings_answer(0, event)
         account.update_progress(self.desk)
@@ -174,19 +190,19 @@ class TradingState:
 
         If the account has failed, the next call returns an event that halts the book, and later calls return nothing.
         """
-        differences = self._differences
-        self._differences = []
-        return self.account.release(max(now, self.account.now)) if self._has_account else differences
+        halt_events = self._halt_events
+        self._halt_events = []
+        return self.account.release(max(now, self.account.now)) if self._is_account_working else halt_events
 
     @property
     def due(self) -> int:
         """Time of the paper account's next fill or other answer, in ns; `NEVER` if none is pending."""
-        return self.account.due if self._has_account else NEVER
+        return self.account.due if self._is_account_working else NEVER
 
     @property
     def can_be_saved(self) -> bool:
         """Whether the desk and the paper account are both working. If not, their last snapshots are kept."""
-        return self.desk.running.desk is not None and self._has_account and not self.desk.failure
+        return self.desk.running.desk is not None and self._is_account_working and not self.desk.failure
 
 
 class EmbeddedRunner(WorkerService):
@@ -202,17 +218,20 @@ class EmbeddedRunner(WorkerService):
         latest: Callable[[], int] | None = None,
         strategy: AttachedStrategies | None = None,
     ) -> None:
-        """`clock` returns the time in ns, and `latest` the latest time that senders may legitimately use."""
+        """Create the runner; `recover` reads the log.
+
+        `clock` returns the time in ns, and `latest` the latest timestamp that a valid input may have.
+        """
         self._log = event_log
         self._store = event_log.store
-        self._name = event_log.book
-        self._steady = clock
-        self._latest = latest or clock
+        self._book_name = event_log.book
+        self._steady_clock = clock
+        self._latest_valid_time = latest or clock
         self._strategy = strategy
         self.inbox = event_log.inbox or InputQueue()
         event_log.inbox = self.inbox
-        self._sequenced = metrics.SequencerMeter(0)
-        self._decided = metrics.DeskMeter(0)
+        self._sequencer_meter = metrics.SequencerMeter(0)
+        self._desk_meter = metrics.DeskMeter(0)
 
     def turns(self) -> Turns:
         """Recover from the log, then journal and process inputs until stopped or until the book is retired.
@@ -226,12 +245,16 @@ class EmbeddedRunner(WorkerService):
             with until_stopped():
                 while not self.trading.desk.running.is_retired:
                     yield 0
-                    due = min(self._next_tick, self.trading.due, self.trading.desk.due)
-                    longest_s = HOLD_S if self._uncommitted.written else POLL_S
-                    self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, longest_s))
+
+                    # Sleep until an input arrives or something is due. Other processes' inputs must be polled for, and
+                    # a postponed commit must not wait longer than `HOLD_S`.
+                    next_deadline = min(self._next_clock_event_at, self.trading.due, self.trading.desk.due)
+                    max_wait_s = HOLD_S if self._uncommitted.to_store else POLL_S
+                    self.inbox.wake.wait(min(max(next_deadline - self._clock(), 0) / NS_PER_S, max_wait_s))
                     self.inbox.wake.clear()
-                    with urgent():
-                        self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
+
+                    with urgent():  # the process's background threads give way
+                        self.turn(may_hold=time.monotonic() < self._last_commit_s + HOLD_S)
             self.turn(is_last=True)
             self._store.mark_running(is_running=False)
         finally:
@@ -249,30 +272,36 @@ class EmbeddedRunner(WorkerService):
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
         self._uncommitted = Uncommitted()
-        self._committed_s = 0.0
+        self._last_commit_s = 0.0
 
-        # The newest records say where the numbering continues, and which inputs would be duplicates.
-        recalled: list[tuple[str, int]] = []
-        for heads in store.entries(read_recalled, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
+        # The newest journal records say where the numbering continues, and which inputs would be duplicates.
+        recent_inputs: list[tuple[str, int]] = []
+        for heads in store.entries(read_recalled, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)):
             self._numbering.seqs[heads[-1].book] = heads[-1].seq
-            recalled += map(self._numbering.recall, heads)
-        self._intake.remember(dict(recalled))
+            recent_inputs += map(self._numbering.recall, heads)
+        self._intake.remember(dict(recent_inputs))
 
-        self._clock = JournalClock(self._steady, self._numbering.last.get(self._name, 0))
+        self._clock = JournalClock(self._steady_clock, self._numbering.last.get(self._book_name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
         self._inputs.wake = self.inbox.wake
-        saved = store.last(SNAPSHOTS)  # counted from this start, a book that keeps crashing would never be saved
-        self._next_tick = 0
-        self._next_snapshot = saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
-        self._sequenced.resume(self._numbering.seqs)
+        self._next_clock_event_at = 0
+
+        # The interval counts from the last snapshot. From this start, a book that keeps crashing would get none.
+        snapshot = store.last(SNAPSHOTS)
+        self._next_snapshot_at = snapshot.written_at + SNAPSHOT_EVERY_NS if snapshot else 0
+
+        self._sequencer_meter.resume(self._numbering.seqs)
         self._resume_trading()
 
     def _report_crash(self) -> None:
-        """Warn if the last host has not shut down, because its process has died or its disk has failed."""
-        last = self._numbering.last.get(self._name)
-        if last and self._store.fact("is_running"):
-            now = self._steady()
-            self._store.append(_with_topics([crash_alert(self._name, last, now)]), now)
+        """Raise an alert if the book's last run did not shut down cleanly, and mark the book as running.
+
+        Its process may have died, or its disk may have failed.
+        """
+        last_record_at = self._numbering.last.get(self._book_name)
+        if last_record_at and self._store.fact("is_running"):
+            now = self._steady_clock()
+            self._store.append(_with_topics([crash_alert(self._book_name, last_record_at, now)]), now)
         self._store.mark_running(is_running=True)
 
     def _resume_trading(self) -> None:
@@ -281,21 +310,24 @@ class EmbeddedRunner(WorkerService):
         now = self._clock()
         trading = TradingState(self._log, now)
         self.trading = trading
-        self._has_decided = False
+        self._has_unreported_progress = False
         desk = trading.desk
-        self._decided.caught_up([desk])
+        self._desk_meter.caught_up([desk])
 
+        # The replay may have stopped the book. Otherwise, a new version of the software records its takeover.
         if desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": desk.failure.error})
             store.append(_with_topics([desk.failure]), now)
-        elif desk.seq and desk.software != this_software():
+        elif desk.seq > 0 and desk.software != this_software():
             log.warning("another software version has taken over", extra={"book": desk.name, "seq": desk.seq})
             store.append(_with_topics(desk.switch_software()) + self._snapshots(), now)
 
+        # The journal goes on while an error has stopped the desk, so it may have records without a decision.
         if not desk.failure:
             for rows in store.pages({JOURNAL: trading.position}):
-                store.append(self._decide(list(map(store.event, rows)), now) + self._progress(), now)
-        self._follow_settings()
+                decisions = self._decide(list(map(store.event, rows)), now)
+                store.append(decisions + self._take_progress_report(), now)
+        self._apply_settings_to_intake()
 
     # One turn
 
@@ -305,92 +337,107 @@ class EmbeddedRunner(WorkerService):
         `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
         turn, and inputs from other processes may wait up to `HOLD_S`.
         """
-        may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock event
-        stored = self._inputs.read(HOLD_S if may_hold else 0)
-        queued = self.inbox.oldest(PAGE, self._uncommitted.queued)
-        inputs = [*queued, *map(record_of, stored)]
+        # 1. Number the inputs, oldest first. This process's feeds use the inbox; all other inputs are rows in SQLite.
+        may_hold = may_hold and self._clock() < self._next_clock_event_at  # no input may be left behind a clock event
+        input_rows = self._inputs.read(HOLD_S if may_hold else 0)
+        inbox_records = self.inbox.oldest(PAGE, self._uncommitted.inbox_count)
+        inputs = [*inbox_records, *map(record_of, input_rows)]
         now = self._clock()
         records, dead_letters = self._sequence(sorted(inputs, key=attrgetter("timestamp_ms")), now)
 
-        if max(len(stored), len(queued)) == PAGE:
-            self.inbox.wake.set()  # clock events wait until no older inputs are left
-        elif now >= self._next_tick or self._numbering.last.get(self._name, 0) < self.trading.desk.due <= now:
-            self._next_tick = now - now % TICK_NS + TICK_NS
+        # 2. A clock event follows each second, and when the desk's deadline has come. It makes the desk decide, so it
+        # waits until no older inputs are left.
+        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE
+        if has_backlog:
+            self.inbox.wake.set()
+        elif (
+            now >= self._next_clock_event_at
+            or self._numbering.last.get(self._book_name, 0) < self.trading.desk.due <= now
+        ):
+            self._next_clock_event_at = now - now % TICK_NS + TICK_NS
             if self._settings:
-                self._numbering.append_clock(self._name, now, records)
-        written = self._journal(records, dead_letters, now)
+                self._numbering.append_clock(self._book_name, now, records)
+        to_store = self._process_records(records, dead_letters, now)
 
-        # The strategy's answer joins the bar in this commit, and with it the order.
-        is_asked = bool(records) and self.trading.desk.awaits_strategy
-        if is_asked and self._strategy and max(len(stored), len(queued)) < PAGE:
-            targets = self._strategy.ask(_records_in(self._uncommitted.written + written))
-            records, refused = self._sequence([local_record(TARGETS, each, 0, now) for each in targets], now)
-            written += self._journal(records, refused, now)
+        # 3. The strategy is asked at once, so that its answer and the order share the bar's commit.
+        needs_answer = bool(records) and self.trading.desk.awaits_strategy
+        if needs_answer and self._strategy and not has_backlog:
+            targets = self._strategy.ask(_journal_records_in(self._uncommitted.to_store + to_store))
+            records, refused = self._sequence([local_record(TARGETS, target, 0, now) for target in targets], now)
+            to_store += self._process_records(records, refused, now)
             dead_letters += refused
 
-        # The paper account's fills are inputs too, and so the desk sees them in the same turn.
-        if answers := self.trading.answers(now):
-            own = [local_record(PAPER_FILLS, each, 0, now + place) for place, each in enumerate(answers)]
-            records, refused = self._sequence(own, now)
-            written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(records, refused, now)
-            inputs = inputs + own
+        # 4. The paper account's fills are inputs too, and so the desk sees them in the same turn.
+        if fills := self.trading.answers(now):
+            # The time stands for the offset, which must differ between them.
+            fill_inputs = [local_record(PAPER_FILLS, fill, 0, now + index) for index, fill in enumerate(fills)]
+            records, refused = self._sequence(fill_inputs, now)
+            to_store += [(PAPER_FILLS, fill) for fill in fills] + self._process_records(records, refused, now)
+            inputs = inputs + fill_inputs
             dead_letters = dead_letters + refused
-            metrics.executed(answers)
+            metrics.executed(fills)
 
+        # 5. Add the reminders about a real account's orders, and the snapshots, if they are due.
         if self._settings and self._settings.accounts:
-            written += _with_topics(self.trading.desk.reminders())
-        if is_last or now >= self._next_snapshot:
-            written += self._snapshots()
-        self._uncommitted.add(written, inputs, len(queued), stored)
+            to_store += _with_topics(self.trading.desk.reminders())
+        if is_last or now >= self._next_snapshot_at:
+            to_store += self._snapshots()
+        self._uncommitted.add(to_store, inputs, len(inbox_records), input_rows)
 
-        # A turn on which nobody acts may leave its commit to a later one.
+        # 6. Commit. A turn on which nobody acts may leave that to a later one, so that the disk is free for an order.
         desk = self.trading.desk
-        is_urgent = is_asked or desk.failure or desk.awaits_strategy
-        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not is_urgent
+        is_urgent = needs_answer or desk.failure or desk.awaits_strategy
+        can_wait = all(topic in _NON_URGENT_TOPICS for topic, _ in to_store) and not is_urgent
         if may_hold and can_wait and not self.inbox.is_awaited:
             return
         self._commit(now)
-        self._follow_settings()
-        self._sequenced.wrote(self._numbering.seqs, dead_letters)
-        self._decided.sent(self._steady())
+        self._apply_settings_to_intake()
+        self._sequencer_meter.wrote(self._numbering.seqs, dead_letters)
+        self._desk_meter.sent(self._steady_clock())
 
-    def _journal(self, records: Sequence[Event], dead_letters: Iterable[RecordRefused], now: int) -> Written:
+    def _process_records(
+        self, records: Sequence[Event], dead_letters: Iterable[RecordRefused], now: int
+    ) -> EventsWithTopics:
         """Run the desk on new journal records, and return them, the dead letters and all that follows, to be stored."""
-        written: Written = [(JOURNAL, record) for record in records]
+        to_store: EventsWithTopics = [(JOURNAL, record) for record in records]
         for letter in dead_letters:
-            written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
-        written += self._decide(records, now)
+            to_store += _with_topics(filter(None, [letter, alert_about(letter, self._book_name)]))
+        to_store += self._decide(records, now)
 
-        # If the desk now has to decide, a clock event ends the moment.
+        # The desk decides on orders only at a clock event. If a decision is due now, one is added to end the moment.
         desk = self.trading.desk
         if desk.due <= desk.now:
-            tick: list[Event] = []
-            self._numbering.end_moment(self._name, tick)
-            written += _with_topics(tick) + self._decide(tick, now)
-        return written
+            clock_events: list[Event] = []
+            self._numbering.end_moment(self._book_name, clock_events)
+            to_store += _with_topics(clock_events) + self._decide(clock_events, now)
+        return to_store
 
     def _commit(self, now: int) -> None:
         """Store all uncommitted events in one transaction, and hand the journal records among them to the strategy."""
-        done = self._uncommitted
+        batch = self._uncommitted
         self._uncommitted = Uncommitted()
-        if done.written or done.inputs_read:
-            end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
-            self._committed_s = time.monotonic()
-            records = _records_in(done.written)
+        if batch.to_store or batch.inputs_read > 0:
+            events = batch.to_store + self._take_progress_report()
+            last_position = self._store.append(events, now, inputs_read=batch.inputs_read)
+            self._last_commit_s = time.monotonic()
+            records = _journal_records_in(batch.to_store)
             if records and self._strategy:
-                self._strategy.on_commit(JournalBatch(records, end))
+                self._strategy.on_commit(JournalBatch(records, last_position))
 
         # Inputs leave the inbox only now, so a failed commit loses none.
-        self.inbox.remove(done.queued)
-        self._sequenced.processed(done.topics)
-        self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
+        self.inbox.remove(batch.inbox_count)
+        self._sequencer_meter.processed(batch.input_topics)
+        self._desk_meter.processed(self._book_name, self.trading.desk.seq, self.trading.desk.now, batch.desk_events)
 
-    def _progress(self) -> Written:
-        """Return the desk's progress report, which ends each commit of its output, if the desk has advanced."""
-        if not self._has_decided:
+    def _take_progress_report(self) -> EventsWithTopics:
+        """Return the desk's progress report to store, or nothing if it has processed no record since the last call.
+
+        The report ends each commit of the desk's output. A restart replays the journal up to it.
+        """
+        if not self._has_unreported_progress:
             return []
         progress = self.trading.desk.processed()
-        self._has_decided = False
+        self._has_unreported_progress = False
         metrics.show_value(progress)
         return [(PROGRESS, progress)]
 
@@ -398,51 +445,53 @@ class EmbeddedRunner(WorkerService):
         """Validate and number raw inputs. Return the book's new journal records, and dead letters for the refused."""
         records: list[Event] = []
         dead_letters: list[RecordRefused] = []
-        latest = NEVER if self._clock.is_ahead else self._latest()
-        for raw in inputs:
-            accepted = self._intake.accept(raw, now, latest)
+        # While the journal's time is ahead of the clock, the clock cannot show that an input is from the future.
+        latest_valid_time = NEVER if self._clock.is_ahead else self._latest_valid_time()
+        for raw_input in inputs:
+            accepted = self._intake.accept(raw_input, now, latest_valid_time)
             if isinstance(accepted, RecordRefused):
                 dead_letters.append(accepted)
+                # If the refused input may be a fill, the position may be wrong, so the book is halted.
                 books = [self._settings] if self._settings else []
-                for halt in halts_after(accepted, books, [self._name], self._numbering.last):
-                    self._numbering.append(halt, self._name, now, records)
+                for halt in halts_after(accepted, books, [self._book_name], self._numbering.last):
+                    self._numbering.append(halt, self._book_name, now, records)
                 continue
 
-            event, readers = accepted
-            if self._name in readers:
-                self._numbering.append(event, self._name, now, records)
-            elif readers:
-                dead_letters.append(refusal(raw, event.id, f"only the book {self._name} runs here", now))
+            event, reading_books = accepted
+            if self._book_name in reading_books:
+                self._numbering.append(event, self._book_name, now, records)
+            elif reading_books:
+                dead_letters.append(refusal(raw_input, event.id, f"only the book {self._book_name} runs here", now))
             else:
-                self._sequenced.unread(raw.topic)
+                self._sequencer_meter.unread(raw_input.topic)
         return records, dead_letters
 
-    def _decide(self, records: Sequence[Event], now: int) -> Written:
+    def _decide(self, records: Sequence[Event], now: int) -> EventsWithTopics:
         """Run the desk on journal records, and return its events with their topics."""
         desk = self.trading.desk
         if not records or self.trading.desk.failure:
             return []
 
         # A book's log begins with the version of the software that runs it.
-        first = [] if desk.seq else [desk.software_event(records[0].observed_at)]
+        version_events = [desk.software_event(records[0].observed_at)] if desk.seq == 0 else []
         emitted = self.trading.decide(records, lambda _: now)
-        self._has_decided = True
-        self._uncommitted.emitted += emitted
+        self._has_unreported_progress = True
+        self._uncommitted.desk_events += emitted
         if failure := desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
-        return _with_topics([*first, *emitted])
+        return _with_topics([*version_events, *emitted])
 
-    def _snapshots(self) -> Written:
+    def _snapshots(self) -> EventsWithTopics:
         """Return snapshots of the account and the desk to store; none unless both work and have seen every record."""
         trading = self.trading
-        self._next_snapshot = 0
-        if not trading.can_be_saved or trading.desk.seq != self._numbering.seqs.get(self._name):
+        self._next_snapshot_at = 0  # without snapshots now, the next turn tries again
+        if not trading.can_be_saved or trading.desk.seq != self._numbering.seqs.get(self._book_name):
             return []
-        self._next_snapshot = self._clock() + SNAPSHOT_EVERY_NS
+        self._next_snapshot_at = self._clock() + SNAPSHOT_EVERY_NS
         return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
 
-    def _follow_settings(self) -> None:
-        """Accept the inputs that the book's present settings read."""
+    def _apply_settings_to_intake(self) -> None:
+        """Have the intake accept the inputs that the book's present settings read, if those settings have changed."""
         running = self.trading.desk.running
         settings = running.desk.book if running.desk else None
         if settings is None or settings is not self._settings:
@@ -451,9 +500,9 @@ class EmbeddedRunner(WorkerService):
             self._intake.set_books(self._intake.running, self._numbering.seqs)
 
 
-def _with_topics(events: Iterable[Event]) -> Written:
+def _with_topics(events: Iterable[Event]) -> EventsWithTopics:
     return [(TOPIC_OF[type(event)], event) for event in events]
 
 
-def _records_in(written: Written) -> list[Event]:
-    return [event for topic, event in written if topic == JOURNAL]
+def _journal_records_in(events: EventsWithTopics) -> list[Event]:
+    return [event for topic, event in events if topic == JOURNAL]

@@ -18,7 +18,7 @@ MAX_WAITING = 50_000
 class InputQueue:
     """An in-memory queue of input records, to which any thread may add.
 
-    The host removes records only after committing them, so a failed commit loses none.
+    The book's runner removes records only after committing them, so a failed commit loses none.
     """
 
     def __init__(self) -> None:
@@ -27,8 +27,9 @@ class InputQueue:
         self._records = deque[RawRecord]()
         self._changed = threading.Condition()
         self._is_closed = False
-        self._awaited = 0
-        self._first = time.time_ns()
+        self._awaited_offset = 0
+        """The highest offset for whose commit a thread has waited."""
+        self._oldest_offset = time.time_ns()
         """Offset of the oldest record. Offsets name dead letters, so those of two processes must differ."""
 
     def put(self, topic: str, value: bytes, now: int) -> int:
@@ -36,7 +37,7 @@ class InputQueue:
         with self._changed:
             if len(self._records) >= MAX_WAITING:
                 raise BufferError
-            offset = self._first + len(self._records)
+            offset = self._oldest_offset + len(self._records)
             self._records.append(RawRecord(topic, 0, offset, now // NS_PER_MS, value))
         self.wake.set()
         return offset
@@ -49,18 +50,18 @@ class InputQueue:
     @property
     def is_awaited(self) -> bool:
         """Whether a thread is waiting in `wait_past` for a record to be committed."""
-        return self._awaited >= self._first
+        return self._awaited_offset >= self._oldest_offset
 
     def remove(self, count: int) -> None:
-        """Drop the oldest records."""
+        """Drop the `count` oldest records, which have been committed, and wake the threads that wait for that."""
         with self._changed:
             for _ in range(count):
                 self._records.popleft()
-            self._first += count
+            self._oldest_offset += count
             self._changed.notify_all()
 
     def close(self) -> None:
-        """Wake all waiting threads, because the host has stopped and will commit no more records."""
+        """Wake all waiting threads, because the book's runner has stopped and will commit no more records."""
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()
@@ -68,8 +69,9 @@ class InputQueue:
     def wait_past(self, offset: int, wait_s: float) -> bool:
         """Wait up to `wait_s` for the record at `offset` to be committed and removed, and return whether it was."""
         with self._changed:
-            if wait_s and offset >= self._first:
-                self._awaited = max(self._awaited, offset)
+            # The runner may put off a commit on which nobody acts, so it must learn that somebody waits.
+            if wait_s != 0 and offset >= self._oldest_offset:
+                self._awaited_offset = max(self._awaited_offset, offset)
                 self.wake.set()
-            self._changed.wait_for(lambda: self._first > offset or self._is_closed, wait_s)
-            return self._first > offset
+            self._changed.wait_for(lambda: self._oldest_offset > offset or self._is_closed, wait_s)
+            return self._oldest_offset > offset

@@ -51,17 +51,18 @@ if TYPE_CHECKING:
 
 CONFIRM_S = 10.0
 SUBMIT_POLL_S = 0.01
-FOLLOW_S = 0.25
-"""Interval at which a follower reads new prices. A decision wakes it earlier."""
-MAX_RECENT = 20_000
+PRICE_POLL_S = 0.25
+"""Interval at which a timeline's reader fetches new prices. A decision wakes it earlier."""
+MAX_RECENT_EVENTS = 20_000
 """Number of recent events that `newest_of` yields of all streams together."""
 MIN_WINDOW = 2_000
 MAX_WINDOW = 500_000
-"""Bounds of the journal records that a follower loads."""
+"""Bounds on the number of journal records that a timeline loads at its start."""
 MAX_SKEW_NS = NS_PER_MIN
+"""Margin for the difference between an event's own time and the time at which its row was written."""
 SAVE_EVERY_NS = 3 * NS_PER_HOUR
-"""Interval at which the follower of the web UI saves its state."""
-WATCHED = (*NEWEST, "signals")
+"""Interval at which the web UI's timeline is cached."""
+CACHED_OVERVIEW_TOPICS = (*NEWEST, "signals")
 """Topics of the saved overview."""
 
 
@@ -72,7 +73,7 @@ class EmbeddedLog(EventLog):
         self.store = SqliteStore(folder)
         self.book = folder.name
         self.where = self.address = str(folder)
-        self._following = threading.Semaphore()
+        self._timeline_cache_guard = threading.Semaphore()
         self.inbox: InputQueue | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
 
@@ -96,6 +97,8 @@ class EmbeddedLog(EventLog):
         """Store a command, and wait until the book has journaled or refused it, or until the monotonic time `until`."""
         store = self.store
         position = store.append([(CONTROL, command)], time.time_ns())
+
+        # Wait until the book has read the command. An empty outcome means that it is still waiting in the log.
         while store.fact("inputs_read") < position:
             if time.monotonic() >= until:
                 return CommandOutcome()
@@ -105,7 +108,7 @@ class EmbeddedLog(EventLog):
         for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
             if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
                 return CommandOutcome(refused=letter.reason)
-        heads = (read_head(row.value) for row in self._backwards(CONTROL, by_stream=True))
+        heads = (read_head(row.value) for row in self._rows_newest_first(CONTROL, by_stream=True))
         return CommandOutcome(seq=next(head.seq for head in heads if head.id == command.id))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
@@ -115,28 +118,38 @@ class EmbeddedLog(EventLog):
         return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
-        read = {(topic, 0): self.store.fact("inputs_read") + 1 for topic in ADDRESSED}
-        return read | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}  # each is committed with its record
+        next_positions = {(topic, 0): self.store.fact("inputs_read") + 1 for topic in ADDRESSED}
+        # A paper fill is committed with its journal record, so all up to the journal's end have been read.
+        return next_positions | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         return (self._events_in(rows, book) for rows in self.store.newest(topic))
 
     def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
         for stream in streams:
-            rows = self._backwards(stream_of(*stream) or "", by_stream=True)
-            yield from map(self.store.event, islice(rows, min(PAGE, 1 + MAX_RECENT // len(streams))))
+            rows = self._rows_newest_first(stream_of(*stream) or "", by_stream=True)
+            yield from map(self.store.event, islice(rows, min(PAGE, 1 + MAX_RECENT_EVENTS // len(streams))))
 
     def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
-        row = self.store.last(SNAPSHOTS) if host else None
-        saved = self.store.event(row) if row else None
-        start = row.position if host and row and isinstance(saved, StateSaved) and host.restore(saved) else 0
+        """Yield the book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
+        start = 0
+        if host and (snapshot_row := self.store.last(SNAPSHOTS)):
+            snapshot = self.store.event(snapshot_row)
+            if isinstance(snapshot, StateSaved) and host.restore(snapshot):
+                start = snapshot_row.position
         return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
 
     def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+        """Yield the events of these types whose encoding contains one of the byte strings `marks`, newest first.
+
+        The search goes back to the start of the time range `span`.
+        """
         topic = TOPIC_OF[types[0]]
         since = span.lo - MAX_SKEW_NS if span else 0
+
+        # Market data, texts and a strategy's targets are stored only as journal records.
         stored_in = JOURNAL if topic in {*PUBLIC, TARGETS} else topic
-        for row in takewhile(lambda row: row.written_at >= since, self._backwards(stored_in)):
+        for row in takewhile(lambda row: row.written_at >= since, self._rows_newest_first(stored_in)):
             if any(mark in row.value for mark in marks):
                 event = self.store.event(row)
                 if isinstance(event, types):
@@ -149,23 +162,25 @@ class EmbeddedLog(EventLog):
         return EmbeddedWatcher(self.store, newest)
 
     def follower(self, history_s: float) -> EmbeddedFollower:
-        is_first = self.store.is_owned and self._following.acquire(blocking=False)
-        if is_first:  # only one follower at a time may use the cache's files
-            return SavedFollower(self.store, history_s, self._following.release)
+        # Only the process that runs the book may use the cache's files, and only for one timeline at a time.
+        may_use_cache = self.store.is_owned and self._timeline_cache_guard.acquire(blocking=False)
+        if may_use_cache:
+            return SavedFollower(self.store, history_s, self._timeline_cache_guard.release)
         return EmbeddedFollower(self.store, history_s)
 
     def verdicts(self, book: str) -> Iterator[Event]:
         return chain.from_iterable(self._events_in(rows, book) for rows in self.store.newest(VERDICTS, by_stream=True))
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
-        answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read
+        answers = list(self.events(FILLS, book))  # read first, so that each one's order is read too
         return [*self.events(ORDERS, book), *answers], []
 
-    def _backwards(self, name: str, *, by_stream: bool = False) -> Iterator[StoredEvent]:
+    def _rows_newest_first(self, name: str, *, by_stream: bool = False) -> Iterator[StoredEvent]:
         """Iterate over the rows of a topic or a stream, newest first."""
         return chain.from_iterable(map(reversed, self.store.newest(name, by_stream=by_stream)))
 
     def _events_in(self, rows: Iterable[StoredEvent], book: str) -> list[Event]:
+        """Return the events in some rows, or none if `book` names another book than this log's."""
         return list(map(self.store.event, rows)) if book in ("", self.book) else []
 
 
@@ -179,16 +194,17 @@ class EmbeddedPublisher:
     def __init__(self, log: EmbeddedLog, clock: Callable[[], int]) -> None:
         self._log = log
         self._clock = clock
-        self._unstored: list[tuple[str, Event]] = []
-        self._last_offset = 0
+        self._pending_events: list[tuple[str, Event]] = []
+        self._last_inbox_offset = 0
 
     def send(self, event: Event) -> None:
+        """Queue an event. In the process that runs the book, market data and texts go straight to its inbox."""
         topic = topic_for(event)
         inbox = self._log.inbox
         if inbox and topic in PUBLIC:
-            self._last_offset = inbox.put(topic, encode(event), self._clock())
+            self._last_inbox_offset = inbox.put(topic, encode(event), self._clock())
         else:
-            self._unstored.append((topic, event))
+            self._pending_events.append((topic, event))
 
     def poll(self, wait_s: float = 0.0) -> None:
         self._flush(wait_s)
@@ -204,11 +220,11 @@ class EmbeddedPublisher:
 
     def _flush(self, wait_s: float) -> bool:
         """Store the waiting events. Return whether those in the inbox were journaled within `wait_s` seconds."""
-        events = self._unstored
-        self._unstored = []
+        events = self._pending_events
+        self._pending_events = []
         if events:
             self._log.store.append(events, self._clock())
-        return self._log.inbox is None or self._log.inbox.wait_past(self._last_offset, wait_s)
+        return self._log.inbox is None or self._log.inbox.wait_past(self._last_inbox_offset, wait_s)
 
 
 class EmbeddedTail:
@@ -240,16 +256,17 @@ class EmbeddedWatcher(Watcher):
         self._store = store
 
     def __enter__(self) -> Self:
-        may_continue = self._store.archived.newest_manifest() and set(WATCHED).issuperset(self._newest)
-        if may_continue and (saved := Cache(self._store, "overview").load()):
-            self.overview, self._cursor.after = saved
-        self._read()
+        """Read the log up to its end, starting from the cached overview where that avoids reading archived rows."""
+        may_use_cache = self._store.archived.newest_manifest() and set(CACHED_OVERVIEW_TOPICS).issuperset(self._newest)
+        if may_use_cache and (cached := Cache(self._store, "overview").load()):
+            self.overview, self._cursor.after = cached
+        self._read_new_rows()
         return self
 
     @classmethod
     def save(cls, store: SqliteStore) -> None:
         """Bring the saved overview up to date, so that no watcher has to read archived rows."""
-        watcher = cls(store, dict.fromkeys(WATCHED, 0)).__enter__()
+        watcher = cls(store, dict.fromkeys(CACHED_OVERVIEW_TOPICS, 0)).__enter__()
         Cache(store, "overview").save((watcher.overview, watcher._cursor.after))  # noqa: SLF001 - the same class
 
     def __exit__(self, *_: object) -> None:
@@ -257,17 +274,19 @@ class EmbeddedWatcher(Watcher):
 
     def follow(self, seconds: float) -> None:
         time.sleep(seconds)
-        self._read()
+        self._read_new_rows()
 
-    def _read(self) -> None:
-        """Apply the log's new rows to the overview, and note where the journal ends and whether the book is down."""
-        last = self._store.last(JOURNAL)  # before the progress, which is written with it
+    def _read_new_rows(self) -> None:
+        """Apply the log's new rows to the overview, with the journal's end and whether the book is down."""
+        # The journal's end is read before the desk's progress, which is committed with it. In the other order, the desk
+        # could seem to be behind.
+        last_journal_row = self._store.last(JOURNAL)
         for row in chain.from_iterable(self._cursor.catch_up()):
             give_way()
             self.overview.apply(self._store.event(row))
-        if last:
-            head = read_head(last.value)
-            self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
+        if last_journal_row:
+            head = read_head(last_journal_row.value)
+            self.overview.at_end_of_journal({head.book: head.seq}, last_journal_row.written_at)
             view = self.overview.books[head.book]
             view.is_down, view.continues_with = _downtime(self._store)
 
@@ -294,16 +313,17 @@ class EmbeddedFollower(TimelineFollower):
         self._cursor.close()
 
     def poll(self) -> list[StoredEvent]:
+        """Wait briefly for new rows, and return them. A new decision ends the wait early; a price does not."""
         self._store.watch(self._cursor, is_watching=True)
         if not self.is_behind:
             time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
-            self._cursor.wake.wait(FOLLOW_S)
+            self._cursor.wake.wait(PRICE_POLL_S)
         give_way()
         self._cursor.wake.clear()
         return self.read()
 
     def read(self) -> list[StoredEvent]:
-        """Return the next rows without waiting, like `poll` in any thread. Raises LogError."""
+        """Return the log's next rows without waiting. Any thread may call this. Raises LogError."""
         self._downtime = _downtime(self._store)
         rows = self._cursor.read()
         self.is_behind = len(rows) == PAGE
@@ -319,49 +339,57 @@ class EmbeddedFollower(TimelineFollower):
         super().catch_up()
 
     def _load(self) -> None:
-        """Build the timeline at the start, from all decisions but only the recent part of the journal."""
+        """Build the timeline at the start, from all of the desk's decisions but only a recent window of the journal."""
         store = self._store
         cursor = self._cursor
-        start = store.position_before(JOURNAL, time.time_ns() - self._history_ns, least=MIN_WINDOW, most=MAX_WINDOW)
+        since = time.time_ns() - self._history_ns
+        window_start = store.position_before(JOURNAL, since, min_rows=MIN_WINDOW, max_rows=MAX_WINDOW)
 
-        # Of the journal before that part, only commands and fills are loaded.
-        if start:
-            skipped = read_head(store.page({JOURNAL: start - 1})[0].value)
-            self._skipped[skipped.book] = skipped.seq
-            self._journaled[skipped.book] = skipped.seq
+        # Of the journal before the window, only commands and fills are loaded.
+        if window_start > 0:
+            last_skipped = read_head(store.page({JOURNAL: window_start - 1})[0].value)
+            book = last_skipped.book
+            self._skipped[book] = last_skipped.seq
+            self._journaled[book] = last_skipped.seq
             for stream in (CONTROL, FILLS):
                 inputs = chain.from_iterable(store.newest(stream, by_stream=True))
-                self._pending[skipped.book] += (store.event(row) for row in inputs if row.position <= start)
+                self._pending[book] += (store.event(row) for row in inputs if row.position <= window_start)
 
-        # The other topics are read first, and then the journal in large blocks.
-        end = max(start, store.position_before(JOURNAL, 0, most=1))  # the last record is read as a row, for its time
-        letters = store.position_before(DEAD_LETTERS, 0, most=MAX_NOTICES)
-        cursor.after = {topic: 0 for topic in READ if topic != JOURNAL} | {DEAD_LETTERS: letters, REQUESTS: start}
+        # The other topics are read first. Decisions from before the window move to disk, to save memory.
+        bulk_end = max(window_start, store.position_before(JOURNAL, 0, max_rows=1))
+        dead_letters_start = store.position_before(DEAD_LETTERS, 0, max_rows=MAX_NOTICES)
+        cursor.after = {topic: 0 for topic in READ if topic != JOURNAL}
+        cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
         for rows in cursor.catch_up():
             self._sort(rows)
-            if len(rows) == PAGE and rows[-1].position < start:
-                self._shelve()
-        for records in store.entries(decode_trusted, start, end):
+            if len(rows) == PAGE and rows[-1].position < window_start:
+                self._move_old_decisions_to_disk()
+
+        # The window is read in large blocks, which is faster. Applying no rows adds what is pending to the timeline.
+        for records in store.entries(decode_trusted, window_start, bulk_end):
             self._on_entries(records)
             self.apply(())
 
-        cursor.after[JOURNAL] = end
+        # The newest record is read as a row, because only a row says when it was written.
+        cursor.after[JOURNAL] = bulk_end
         for rows in cursor.catch_up():
             self.apply(rows)
 
-    def _shelve(self) -> None:
-        """Move the old decisions that were read to the shelf. Those of a year would not fit into memory."""
+    def _move_old_decisions_to_disk(self) -> None:
+        """Move the decisions read so far to the timeline's file, because a year's would not fit into memory."""
         for book, events in list(self._pending.items()):
-            complete = self._processed[book] - 1
-            self._pending[book] = [each for each in events if each.seq <= complete]
-            self.apply(())
-            self._pending[book] += (each for each in events if each.seq > complete)
+            # More decisions on the newest processed record may be on the next page, so its events stay pending.
+            last_complete_seq = self._processed[book] - 1
+            self._pending[book] = [event for event in events if event.seq <= last_complete_seq]
+            self.apply(())  # adds the pending events to the timeline
+            self._pending[book] += (event for event in events if event.seq > last_complete_seq)
+
             if timeline := self.timelines.get(book):
-                timeline.forget_before(complete)
+                timeline.forget_before(last_complete_seq)
                 timeline.first_seq = self._skipped[book] + 1
 
     def _sort(self, rows: Sequence[StoredEvent]) -> None:
-        """Pass journal records and the events of other topics each to their own handler."""
+        """Decode rows, and pass the journal records to one handler and the events of other topics to another."""
         records = []
         written_at = 0
         for row in rows:
@@ -379,10 +407,19 @@ class EmbeddedFollower(TimelineFollower):
 class SavedFollower(EmbeddedFollower):
     """Keeps a book's timeline up to date in the book's own process, and caches it on disk for a fast restart."""
 
-    _STATE = ("timelines", "overview", "alerts", "dead_letters", "orders", "_pending", "_journaled", "_processed")
+    _CACHED_ATTRIBUTES = (
+        "timelines",
+        "overview",
+        "alerts",
+        "dead_letters",
+        "orders",
+        "_pending",
+        "_journaled",
+        "_processed",
+    )
 
     def __init__(self, store: SqliteStore, history_s: float, on_close: Callable[[], None]) -> None:
-        """Only one at a time may use the files. `on_close` lets the next one have them."""
+        """Create the reader. Only one at a time may use the cache's files, and `on_close` lets the next have them."""
         super().__init__(store, history_s)
         self._cache = Cache(store, "timeline")
         self._on_close = on_close
@@ -393,22 +430,23 @@ class SavedFollower(EmbeddedFollower):
         self._on_close()
 
     def apply(self, records: Sequence[StoredEvent]) -> None:
+        """Apply new rows to the timeline, and cache it every `SAVE_EVERY_NS`."""
         super().apply(records)
         if records and records[-1].written_at >= self._save_at and not self.unreadable:
             self._save_at = records[-1].written_at + SAVE_EVERY_NS
-            state = {name: getattr(self, name) for name in self._STATE}
+            state = {name: getattr(self, name) for name in self._CACHED_ATTRIBUTES}
             self._cache.save((self._history_ns, self._cursor.after, state))
 
     def _load(self) -> None:
         """Continue from the cached timeline if its length of history is the same, or else build it from the log."""
-        history_ns, after, state = self._cache.load() or (None, {}, {})
-        if history_ns == self._history_ns:
-            vars(self).update(state)
-            self._cursor.after = after
+        cached_history_ns, positions, attributes = self._cache.load() or (None, {}, {})
+        if cached_history_ns == self._history_ns:
+            vars(self).update(attributes)
+            self._cursor.after = positions
             for rows in self._cursor.catch_up():
                 self.apply(rows)
         else:
-            self._cache.delete()  # it must not meet the new shelves
+            self._cache.delete()  # it refers to the files of events, which are now written anew
             self.orders[self._store.folder.name] = OrderTopic(Shelf(self._store.folder / CACHE / "orders.sqlite"))
             super()._load()
         self._save_at = 0

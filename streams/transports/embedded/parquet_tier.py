@@ -1,4 +1,8 @@
-"""The old rows of an embedded log, which have moved to Parquet files. The table `parts` lists the files."""
+"""The old rows of an embedded log, which have moved to Parquet files. The SQL table `parts` lists the files.
+
+Rows are archived in *segments*, which are ranges of positions. A segment has one file for each topic and stream, and a
+manifest that lists those.
+"""
 
 import json
 from bisect import bisect_right
@@ -18,19 +22,19 @@ from quorum.lake.format.chain_elements import digest_of
 from quorum.lake.format.embedded import MANIFESTS, StoredEvent, rows_of
 from quorum.schemas.errors import LogError, StoreError
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL, ORDERS, TOPICS
-from quorum.streams.transports.embedded.database import FORMAT_WITH_PARTS, LAST_POSITION, PAGE, SELECT, Database
+from quorum.streams.transports.embedded.database import FORMAT_WITH_ARCHIVE, LAST_POSITION, PAGE, SELECT, Database
 
 LAKE = "lake"
-_KEPT = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
+_NEVER_PRUNED_TOPICS = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
 """Topics that stay in SQLite after they are archived. Settings and a real account never depend on another file."""
 OVERLAP_ROWS = 200
 """Archived rows of each topic that also stay in SQLite, so that reading its newest rows opens no Parquet file."""
 PRUNED_ROWS = 500
 """Rows deleted in one transaction, for which the desk may have to wait."""
-_PARTS = (
+_ARCHIVE_SCHEMA = (
     "CREATE TABLE IF NOT EXISTS parts (name PRIMARY KEY, sha256, topic, stream, segment, last, place)",
     "CREATE INDEX IF NOT EXISTS by_last ON parts (topic, last)",
-    f"PRAGMA user_version = {FORMAT_WITH_PARTS}",
+    f"PRAGMA user_version = {FORMAT_WITH_ARCHIVE}",
 )
 _position = attrgetter("position")
 
@@ -49,7 +53,7 @@ class PartFile(NamedTuple):
     last: int
     """Position of its last row. For a manifest, that of the segment's last row."""
     place: str = ""
-    """Address of the store that has it; empty for the book's own folder."""
+    """Address of the object store or folder that has the file; empty for the book's own folder."""
 
 
 class Lake:
@@ -85,7 +89,9 @@ class Lake:
         store = self.store_at(place) if place else self.local
         store.put(name, data)
         if isinstance(store, FolderStore):
-            for folder in Path(store.where, name).parents[: name.count("/") + 3]:  # each may be new
+            # A new folder is durable only once its parent is synced. Those in `name` may be new, and so may the
+            # store's own, which ends in BOOK/LAKE_ID.
+            for folder in Path(store.where, name).parents[: name.count("/") + 3]:
                 sync(folder)
 
 
@@ -95,75 +101,91 @@ class ParquetTier:
     def __init__(self, database: Database) -> None:
         self._database = database
         self.lake = Lake(database.folder)
-        self._decoded: dict[PartFile, list[StoredEvent]] = {}
-        self._own_ends: dict[str, int] | None = None
+        self._decoded_segment: dict[PartFile, list[StoredEvent]] = {}
+        self._cached_ends: dict[str, int] | None = None
 
     @contextmanager
     def owned(self) -> Iterator[None]:
         """Keep `ends` in memory during the block. The process that owns the log may, because only it changes them."""
-        self._own_ends = self.ends()
+        self._cached_ends = self.ends()
         try:
             yield
         finally:
-            self._own_ends = None
+            self._cached_ends = None
 
     # Archiving, which only the owner does
 
-    def row_after_bytes(self, first: int, size: int) -> StoredEvent | None:
-        """Return the row at which the events from position `first` on add up to `size` bytes; None if they do not.
+    def row_after_bytes(self, first: int, size_bytes: int) -> StoredEvent | None:
+        """Return the row at which the events from position `first` on add up to `size_bytes`; None if they do not.
 
-        Topics that keep only the newest event per key are not counted, because they are never archived.
+        Rows with a `slot` are not counted. Their topics keep only the newest event per key, and are never archived.
         """
-        sums = "SELECT position, sum(length(value)) OVER (ORDER BY position) AS size FROM events"
-        found = f"SELECT position FROM ({sums} WHERE position >= ? AND +slot IS NULL) WHERE size >= ? LIMIT 1"  # noqa: S608
-        rows = self._database.query(f"{SELECT} WHERE position = ({found})", first, size)
+        # The `+` keeps SQLite from using the index on `slot`.
+        running_sizes = (
+            "SELECT position, sum(length(value)) OVER (ORDER BY position) AS size FROM events"
+            " WHERE position >= ? AND +slot IS NULL"
+        )
+        end_position = f"SELECT position FROM ({running_sizes}) WHERE size >= ? LIMIT 1"  # noqa: S608
+        rows = self._database.query(f"{SELECT} WHERE position = ({end_position})", first, size_bytes)
         return StoredEvent._make(rows[0]) if rows else None
 
     def rows_between(self, first: int, last: int) -> Iterator[tuple[StoredEvent, str]]:
-        """Yield the rows to archive, from position `first` through `last`, each with its `PartFile.stream`.
+        """Yield the rows to archive, from position `first` through `last`, each with the stream that names its file.
 
-        Topics that keep only the newest event per key are left out.
+        That is the input topic of a journal record other than market data or a text, and otherwise empty. Rows with a
+        `slot` are left out, because their topics keep only the newest event per key.
         """
         sql = "SELECT position, topic, written_at, value, stream FROM events WHERE position BETWEEN ? AND ?"
-        for start in range(first, last + 1, PAGE):
-            for *row, stream in self._database.query(f"{sql} AND +slot IS NULL", start, min(start + PAGE - 1, last)):
-                yield StoredEvent(*row), "" if stream is None or is_public(stream) else stream
+        for page_first in range(first, last + 1, PAGE):
+            page_last = min(page_first + PAGE - 1, last)
+            for *columns, stream in self._database.query(f"{sql} AND +slot IS NULL", page_first, page_last):
+                file_stream = "" if stream is None or is_public(stream) else stream
+                yield StoredEvent(*columns), file_stream
 
     def add_segment(self, files: Sequence[PartFile]) -> None:
         """Register newly archived files, which must already be on disk. From then on, their rows are read from them."""
-        ends = dict(self.ends())
-        last = max(each.last for each in files)
-        for topic in {each.topic for each in files} - _KEPT:
-            if found := self._nth_newest("topic", topic, OVERLAP_ROWS, last):
-                ends[topic] = max(ends.get(topic, 0), found)
+        # Each topic's newest `OVERLAP_ROWS` are still read from SQLite, so that reading them opens no Parquet file.
+        archived_ends = dict(self.ends())
+        segment_end = max(file.last for file in files)
+        for topic in {file.topic for file in files} - _NEVER_PRUNED_TOPICS:
+            end = self._nth_newest_position("topic", topic, OVERLAP_ROWS, segment_end)
+            if end > 0:
+                archived_ends[topic] = max(archived_ends.get(topic, 0), end)
+
         with self._database.writing() as connection:
-            for statement in ("BEGIN IMMEDIATE", *_PARTS):
+            for statement in ("BEGIN IMMEDIATE", *_ARCHIVE_SCHEMA):
                 connection.execute(statement)
             connection.executemany("INSERT INTO parts VALUES (?, ?, ?, ?, ?, ?, ?)", files)
-            connection.execute("INSERT OR REPLACE INTO facts VALUES ('archived', ?)", [json.dumps(ends)])
+            connection.execute("INSERT OR REPLACE INTO facts VALUES ('archived', ?)", [json.dumps(archived_ends)])
             connection.execute("COMMIT")
-        self._own_ends = ends
+        self._cached_ends = archived_ends
 
     def prune(self) -> Iterator[None]:
-        """Delete the archived rows, and yield after each transaction. SQLite uses their room for new ones.
-
-        Each stream of market data and texts keeps a page, however old, because its feed continues from there.
-        """
-        for topic, end in self.ends().items():
+        """Delete the archived rows from SQLite, and yield after each transaction. SQLite reuses their room."""
+        for topic, archived_end in self.ends().items():
+            # Each stream of market data or texts keeps its newest page, however old: its feed continues from there.
             sql = "SELECT DISTINCT stream FROM events WHERE stream NOT NULL"
             streams = self._database.query(sql) if topic == JOURNAL else ()
-            ends = {name: self._nth_newest("stream", name, PAGE) for (name,) in streams if is_public(name)}
+            last_deletable = {
+                stream: self._nth_newest_position("stream", stream, PAGE) for (stream,) in streams if is_public(stream)
+            }
 
+            # The transactions are small, because the desk's commits wait for them.
             sql = "SELECT position, stream FROM events WHERE topic = ? AND position > ? AND position <= ?"
+            sql += " ORDER BY position LIMIT ?"
             after = 0
-            while rows := self._database.query(f"{sql} ORDER BY position LIMIT ?", topic, after, end, PRUNED_ROWS):
+            while rows := self._database.query(sql, topic, after, archived_end, PRUNED_ROWS):
                 after, _ = rows[-1]
-                old = [position for position, stream in rows if position <= ends.get(stream, end)]
-                self._database.change("DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(old))
-                self._database.query("PRAGMA wal_checkpoint(PASSIVE)")  # or the desk would have to
+                positions = [
+                    position for position, stream in rows if position <= last_deletable.get(stream, archived_end)
+                ]
+                self._database.change(
+                    "DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(positions)
+                )
+                self._database.query("PRAGMA wal_checkpoint(PASSIVE)")  # or one of the desk's commits would have to
                 yield
 
-    def _nth_newest(self, column: str, name: str, skipped: int, last: int = LAST_POSITION) -> int:
+    def _nth_newest_position(self, column: str, name: str, skipped: int, last: int = LAST_POSITION) -> int:
         """Return the position of a topic's or a stream's newest row up to `last`, not counting the `skipped` newest.
 
         Return 0 if it has too few rows.
@@ -183,61 +205,80 @@ class ParquetTier:
 
         It grows before rows are deleted. So a query has missed no later row if this is called after it.
         """
-        return json.loads(self._database.fact("archived") or "{}") if self._own_ends is None else self._own_ends
+        return json.loads(self._database.fact("archived") or "{}") if self._cached_ends is None else self._cached_ends
 
-    def _files(self, clause: str, *values: object) -> list[PartFile]:
+    def _select_files(self, clause: str, *values: object) -> list[PartFile]:
         """Return the archived files that an SQL clause selects; none if nothing has been archived."""
         if not self._database.fact("archived"):
             return []
-        found = self._database.query(f"SELECT * FROM parts {clause}", *values)  # noqa: S608
-        return list(map(PartFile._make, found))
+        rows = self._database.query(f"SELECT * FROM parts {clause}", *values)  # noqa: S608
+        return list(map(PartFile._make, rows))
 
     def files(self) -> Iterator[PartFile]:
         """Yield all archived Parquet files and manifests of this log, in the order of writing."""
-        done = 0
-        while found := self._files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, done):
-            yield from found
-            done += len(found)
+        yielded_count = 0
+        while page := self._select_files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, yielded_count):
+            yield from page
+            yielded_count += len(page)
 
     def newest_manifest(self) -> PartFile | None:
         """Return the manifest of the last segment."""
-        return next(iter(self._files("WHERE topic = ? ORDER BY last DESC LIMIT 1", MANIFESTS)), None)
+        return next(iter(self._select_files("WHERE topic = ? ORDER BY last DESC LIMIT 1", MANIFESTS)), None)
 
     def content_of(self, file: PartFile) -> bytes:
         """Return an archived file's bytes, checked against its digest, even if it was uploaded since its lookup."""
         try:
             return self.lake.read(file)
         except LogError:
-            if (moved := self._files("WHERE name = ?", file.name)[0]) == file:
+            # The archiver deletes the local copy after an upload, so the file may be elsewhere by now.
+            up_to_date = self._select_files("WHERE name = ?", file.name)[0]
+            if up_to_date == file:
                 raise
-            return self.lake.read(moved)
+            return self.lake.read(up_to_date)
 
-    def _segments(self, topic: str, after: int) -> Iterator[list[PartFile]]:
-        """Yield a topic's files that have rows after a position, by segment."""
-        while found := self._files("WHERE topic = ? AND last > ? ORDER BY last LIMIT ?", topic, after, len(TOPICS)):
-            files = [each for each in found if each.segment == found[0].segment]
-            yield files
-            after = files[-1].last
+    def _files_by_segment(self, topic: str, after: int) -> Iterator[list[PartFile]]:
+        """Yield a topic's archived files that have rows after the position `after`, one segment's at a time."""
+        # A segment has at most one file of a topic for each input topic, so this limit fetches all of the next one's.
+        clause = "WHERE topic = ? AND last > ? ORDER BY last LIMIT ?"
+        while next_files := self._select_files(clause, topic, after, len(TOPICS)):
+            segment_files = [file for file in next_files if file.segment == next_files[0].segment]
+            yield segment_files
+            after = segment_files[-1].last
 
     def old_rows(self, after: Mapping[str, int], ends: Mapping[str, int]) -> Iterator[StoredEvent]:
-        """Yield the archived rows of some topics in order. A segment stays decoded for the next page."""
-        segment = attrgetter("segment")
-        files = merge(*(chain.from_iterable(self._segments(*each)) for each in after.items()), key=segment)
-        for _, alike in groupby(files, segment):
-            known = self._decoded
-            found = {file: known.get(file) or rows_of(self.content_of(file), file.topic) for file in alike}
-            self._decoded = found
-            yield from merge(*(within(rows, after[file.topic], ends[file.topic]) for file, rows in found.items()))
-        self._decoded = {}
+        """Yield the archived rows of some topics in the order of writing.
+
+        Each topic is read from its position in `after`, exclusive, through that in `ends`.
+        """
+        segment_of = attrgetter("segment")
+        files_by_topic = [
+            chain.from_iterable(self._files_by_segment(topic, position)) for topic, position in after.items()
+        ]
+        for _, segment_files in groupby(merge(*files_by_topic, key=segment_of), segment_of):
+            # The caller takes one page and calls again, so the segment stays decoded for that call.
+            already_decoded = self._decoded_segment
+            rows_by_file = {
+                file: already_decoded.get(file) or rows_of(self.content_of(file), file.topic) for file in segment_files
+            }
+            self._decoded_segment = rows_by_file
+            yield from merge(
+                *(within(rows, after[file.topic], ends[file.topic]) for file, rows in rows_by_file.items())
+            )
+        self._decoded_segment = {}
 
     def old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[StoredEvent]]:
-        """Yield a topic's archived rows up to the position `last`, newest block first, each block oldest row first."""
-        files = self._files(
+        """Yield a topic's archived rows up to the position `last`, newest block first, each block oldest row first.
+
+        Unless `stream` is empty, only journal records that came from that input topic are read.
+        """
+        files = self._select_files(
             "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
         )
-        for _, alike in groupby(files, attrgetter("segment")):
-            rows = list(merge(*(within(rows_of(self.content_of(each), topic), 0, last) for each in alike)))
-            yield from (rows[max(0, end - PAGE) : end] for end in range(len(rows), 0, -PAGE))
+        for _, segment_files in groupby(files, attrgetter("segment")):
+            rows_per_file = [within(rows_of(self.content_of(file), topic), 0, last) for file in segment_files]
+            rows = list(merge(*rows_per_file))
+            for block_end in range(len(rows), 0, -PAGE):
+                yield rows[max(0, block_end - PAGE) : block_end]
 
 
 def is_public(stream: str) -> bool:

@@ -38,25 +38,25 @@ A second process cannot start within this time.
 CHECKPOINT_COMMITS = 32
 """Commits between checkpoints. SQLite's own are several times as large, and run before a commit returns."""
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name != PAPER_FILLS)
-"""Topics that the host reads. It journals the paper account's answers as it writes them."""
-_KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
+"""Topics that the book's runner reads. It journals the paper account's answers as it writes them."""
+_KEYED_TOPICS = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
 _INSERT = "INSERT OR REPLACE INTO events (topic, written_at, value, stream, slot) VALUES "
-_MAX_INSERTED = 150
+_MAX_ROWS_PER_INSERT = 150
 """Rows per statement. Each statement gives up the interpreter lock once, however many rows it has."""
-_LARGE_BYTES = 4_096
+_LARGE_ROW_BYTES = 4_096
 """Size from which a row has a statement of its own. A cached statement keeps a copy of its last values."""
 
 
-def stream_of(kind: type[Event], key: str = "") -> str | None:
+def stream_of(event_type: type[Event], key: str = "") -> str | None:
     """Return the name under which journal records of an event type are indexed in SQLite.
 
     That is `TYPE/KEY` for market data and texts, and the input topic for other inputs. It is None for events that
     originate in the journal, such as clock events.
     """
-    topic = TOPIC_OF[kind]
+    topic = TOPIC_OF[event_type]
     if topic in PUBLIC:
-        return f"{kind.__name__}/{key}"
+        return f"{event_type.__name__}/{key}"
     return None if topic == JOURNAL else topic
 
 
@@ -72,16 +72,17 @@ class SqliteStore:
     """
 
     def __init__(self, folder: Path) -> None:
-        """Nothing is opened or created yet."""
+        """Prepare to use the log in a book's folder. Nothing is opened or created yet."""
         self.folder = folder
         self.database = Database(folder)
         self.archived = ParquetTier(self.database)
         self._cursors: tuple[Cursor, ...] = ()
-        self._joining = threading.Lock()
-        self._owned: dict[Path, int] = {}
-        """Inodes of the lock and the file, while this process decides."""
+        """The cursors that this process's writes wake."""
+        self._cursors_lock = threading.Lock()
+        self._owned_inodes: dict[Path, int] = {}
+        """Inodes of the SQLite file and the lock file, while this process runs the book."""
         self._checked_at = 0
-        self._commits = count(1)
+        self._commit_numbers = count(1)
         self.failure = ""
         """Why this process's last write has failed; empty if it has not."""
 
@@ -101,7 +102,7 @@ class SqliteStore:
     @property
     def is_owned(self) -> bool:
         """Whether this process holds the folder's lock, and so is the one that runs the book."""
-        return bool(self._owned)
+        return bool(self._owned_inodes)
 
     def close(self) -> None:
         """Close the connections that are not in use. A later call opens new ones."""
@@ -121,18 +122,21 @@ class SqliteStore:
                 raise AlreadyRunningError(
                     f"{self.folder}: another process runs this book; see `quorum status`, or stop that one first"
                 ) from None
-            lock_file(alive, wait=True)  # `is_down` tries this lock, since trying the other could make a start fail
+            # `is_down` tests this second lock. Testing the first would hold it for a moment, and could fail a start.
+            lock_file(alive, wait=True)
 
             if not self.exists:
                 self.database.create()
+            # A restored backup gets a new id, so that it cannot overwrite the original's archive.
             if self.fact("lake_id") == "":
                 self.database.query("UPDATE facts SET value = ? WHERE name = 'lake_id'", secrets.token_hex(8))
+
             with self.archived.owned():
-                self._owned = {path: path.stat().st_ino for path in (self.database.path, Path(lock.name))}
+                self._owned_inodes = {path: path.stat().st_ino for path in (self.database.path, Path(lock.name))}
                 try:
                     yield
                 finally:
-                    self._owned = {}
+                    self._owned_inodes = {}
 
     @property
     def is_down(self) -> bool:
@@ -149,14 +153,14 @@ class SqliteStore:
         """Whether a process runs the book. None has yet run a backup, which has no lock."""
         return (self.folder / "alive").exists() and not self.is_down
 
-    def _check_owned(self, now: int) -> None:
-        """Raise ReplacedError if the file or its lock was deleted or replaced. It looks once in `CHECK_NS` at most.
+    def _check_not_replaced(self, now: int) -> None:
+        """Raise ReplacedError if the SQLite file or its lock was deleted or replaced while this process runs the book.
 
-        Writes would still succeed, while a second process could run the same book.
+        Writes would still succeed, while a second process could run the same book. This checks once in `CHECK_NS`.
         """
         if abs(now - self._checked_at) < CHECK_NS:
             return
-        for path, inode in self._owned.items():
+        for path, inode in self._owned_inodes.items():
             if not path.exists() or path.stat().st_ino != inode:
                 raise ReplacedError(
                     f"{path} was deleted or replaced, so the book has stopped; see docs/live.md#the-log"
@@ -170,38 +174,42 @@ class SqliteStore:
     ) -> int:
         """Write events, each to its topic, in one transaction. Return the last one's position.
 
-        The transaction may also note how far the inputs are in the journal, and delete `TOPIC/KEY` of a keyed topic.
-        Raises ReplacedError if the file is no longer this process's own.
+        The same transaction stores `inputs_read`, the position up to which inputs are journaled, unless that is 0. It
+        also deletes the events `deleted`, each given as `TOPIC/KEY` of a topic that keeps one event per key.
+        Raises ReplacedError if the file has been deleted or replaced.
         """
-        self._check_owned(now)
+        self._check_not_replaced(now)
+
+        # The fourth column indexes journal records by their source. A row replaces an older one with the same fifth.
         rows = [
             (
                 topic,
                 now,
                 encode(event),
                 stream_of(type(event), event.key) if topic == JOURNAL else None,
-                f"{topic}/{event.key}/{getattr(event, 'venue', '')}" if topic in _KEYED else None,
+                f"{topic}/{event.key}/{getattr(event, 'venue', '')}" if topic in _KEYED_TOPICS else None,
             )
             for topic, event in events
         ]
 
-        # Small rows share a statement. Several statements need an explicit transaction.
+        # Small rows share a statement, because each statement gives up the interpreter lock. A large row has its own,
+        # because a cached statement keeps a copy of its last values.
         statements: list[tuple[str, Sequence[object]]] = []
-        for is_large, alike in groupby(rows, _is_large):
-            while some := list(islice(alike, 1 if is_large else _MAX_INSERTED)):
-                values = [value for row in some for value in row]
-                statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(some)), values))
+        for is_large, similar_rows in groupby(rows, _is_large):
+            while chunk := list(islice(similar_rows, 1 if is_large else _MAX_ROWS_PER_INSERT)):
+                values = [value for row in chunk for value in row]
+                statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(chunk)), values))
         statements += [("DELETE FROM events WHERE slot = ?", [f"{slot}/"]) for slot in deleted]
-        if inputs_read:
+        if inputs_read > 0:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
-        if len(statements) > 1:
+        if len(statements) > 1:  # a single statement is a transaction by itself
             statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
 
-        last = 0
+        last_position = 0
         try:
             with self.database.writing() as connection:
                 for statement in statements:
-                    last = connection.execute(*statement).lastrowid or 0
+                    last_position = connection.execute(*statement).lastrowid or 0
         except LogError as error:
             self.failure = str(error)
             raise
@@ -214,17 +222,18 @@ class SqliteStore:
                 cursor.read_s = -inf
                 cursor.wake.set()
 
-        if next(self._commits) % CHECKPOINT_COMMITS == 0:
+        # Frequent checkpoints are short. SQLite's automatic ones would delay a commit for longer.
+        if next(self._commit_numbers) % CHECKPOINT_COMMITS == 0:
             with suppress(LogError):  # the events are stored, and a full disk also fails a later commit
                 self.database.query("PRAGMA wal_checkpoint(PASSIVE)")
-        return last
+        return last_position
 
     def mark_running(self, *, is_running: bool) -> None:
-        """Note that the book's process has started, or has shut down. Raises LogError."""
+        """Record that the book's process has started, or has shut down. Raises LogError."""
         self.database.change("INSERT OR REPLACE INTO facts VALUES ('is_running', ?)", is_running)
 
     def note_command(self, command: str) -> None:
-        """Note the command line that continues the book. Raises LogError."""
+        """Record the command line that continues the book. Raises LogError."""
         self.database.change("INSERT OR REPLACE INTO facts VALUES ('command', ?)", command)
 
     # Reading
@@ -238,56 +247,59 @@ class SqliteStore:
         try:
             return decode_trusted(row.value)
         except UNREADABLE:
-            raise self._unreadable(f"event {row.position:,}") from None
+            raise self._unreadable_error(f"event {row.position:,}") from None
 
-    def _unreadable(self, what: str) -> LogError:
+    def _unreadable_error(self, what: str) -> LogError:
         return LogError(f"{self.database.path}: {what} cannot be read; use the version of Quorum that wrote it")
 
     def page(self, after: Mapping[str, int]) -> list[StoredEvent]:
-        """Return up to `PAGE` rows in the order of writing.
+        """Return up to `PAGE` rows of some topics in the order of writing, from SQLite and from the Parquet archive.
 
         `after` maps each topic to the last position already read.
         """
-        ends: dict[str, int] = {}
+        archived_ends: dict[str, int] = {}
         while True:
-            sql, values = _page({**after, **ends})
-            rows = list(map(StoredEvent._make, self.database.query(sql, *values)))
+            # SQLite is asked only for the rows after the archived ones.
+            sql, values = _page_query({**after, **archived_ends})
+            sqlite_rows = list(map(StoredEvent._make, self.database.query(sql, *values)))
 
-            # Rows may have been archived meanwhile, so the query is repeated until it has assumed the right ends.
-            assumed = ends
-            ends = {topic: end for topic, end in self.archived.ends().items() if after.get(topic, end) < end}
-            if not ends:
-                return rows
-            if ends == assumed:
-                old_rows = self.archived.old_rows({topic: after[topic] for topic in ends}, ends)
-                return list(islice(merge(old_rows, rows), PAGE))
+            # The archiver may have moved rows meanwhile, so the query is repeated until it has assumed the right ends.
+            assumed_ends = archived_ends
+            archived_ends = {topic: end for topic, end in self.archived.ends().items() if after.get(topic, end) < end}
+            if not archived_ends:  # no wanted row is archived
+                return sqlite_rows
+            if archived_ends == assumed_ends:
+                archived_rows = self.archived.old_rows({topic: after[topic] for topic in archived_ends}, archived_ends)
+                return list(islice(merge(archived_rows, sqlite_rows), PAGE))
 
     def pages(self, after: Mapping[str, int]) -> Iterator[list[StoredEvent]]:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
     def entries[T](self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION) -> Iterator[list[T]]:
-        """Yield the decoded journal records between two positions in blocks, faster than `pages`.
+        """Yield the journal records after the position `after` and through `until`, decoded and in blocks.
 
-        SQLite joins each block into one value, because every row of a query gives up the interpreter lock.
+        This is faster than `pages`. Every row that a query returns gives up the interpreter lock, so SQLite joins each
+        block into one value.
         """
-        lines = "CAST(group_concat(value, char(10)) AS BLOB)"
-        block = f"{SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
-        sql = f"SELECT max(position), {lines} FROM ({block})"  # noqa: S608
+        joined_values = "CAST(group_concat(value, char(10)) AS BLOB)"
+        block_query = f"{SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
+        sql = f"SELECT max(position), {joined_values} FROM ({block_query})"  # noqa: S608
         while after < until:
-            ((last, found),) = self.database.query(sql, JOURNAL, after, until)
+            ((last_position, joined_lines),) = self.database.query(sql, JOURNAL, after, until)
             if after < self.archived.ends().get(JOURNAL, 0):  # these rows are archived
                 rows = self.page({JOURNAL: after})
-                last = rows[-1].position
-                found = b"\n".join(row.value for row in within(rows, after, until))
-            if not found:
+                last_position = rows[-1].position
+                joined_lines = b"\n".join(row.value for row in within(rows, after, until))
+            if not joined_lines:
                 return
 
-            after = last
+            after = last_position
             try:
-                records = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))
+                # SQLite does not promise the order in which it joins the values.
+                records = sorted(map(decode, joined_lines.split(b"\n")), key=attrgetter("seq"))
             except UNREADABLE:
-                raise self._unreadable(f"an event up to {after:,}") from None
+                raise self._unreadable_error(f"an event up to {after:,}") from None
             yield records
 
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[StoredEvent]]:
@@ -297,51 +309,59 @@ class SqliteStore:
         newest `PAGE` rows are then guaranteed.
         """
         sql = f"{SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"
-        before = LAST_POSITION
-        size = 16
+        oldest_yielded = LAST_POSITION
+        block_size = 16
         topic, stream = (JOURNAL, name) if by_stream else (name, "")
         while True:
-            found = self.database.query(sql, name, before, size)
-            end = 0 if is_public(stream) else self.archived.ends().get(topic, 0)
-            rows = [row for row in map(StoredEvent._make, reversed(found)) if row.position > end]
+            raw_rows = self.database.query(sql, name, oldest_yielded, block_size)
+            # The archive has no index by stream of market data or texts, so those are read from SQLite alone.
+            archived_end = 0 if is_public(stream) else self.archived.ends().get(topic, 0)
+            rows = [row for row in map(StoredEvent._make, reversed(raw_rows)) if row.position > archived_end]
             if not rows:
                 break
-            before = rows[0].position
-            size = min(8 * size, PAGE)
+            oldest_yielded = rows[0].position
+            block_size = min(8 * block_size, PAGE)  # most callers need only the newest few rows
             yield rows
 
-        # The rows up to `end` are archived.
-        if end:
-            yield from self.archived.old_blocks(topic, stream, min(end, before - 1))
+        # The rows up to `archived_end` are archived.
+        if archived_end > 0:
+            yield from self.archived.old_blocks(topic, stream, min(archived_end, oldest_yielded - 1))
 
     def last(self, topic: str) -> StoredEvent | None:
         """Return a topic's newest row."""
         rows = self.database.query(f"{SELECT} WHERE topic = ? ORDER BY position DESC LIMIT 1", topic)
         return StoredEvent._make(rows[0]) if rows else None
 
-    def position_before(self, topic: str, at: int = LAST_POSITION, *, least: int = 0, most: int = LAST_POSITION) -> int:
-        """Return the position after which to read a topic to get the rows written since `at`, in ns.
+    def position_before(
+        self, topic: str, since: int = LAST_POSITION, *, min_rows: int = 0, max_rows: int = LAST_POSITION
+    ) -> int:
+        """Return the position after which to read a topic to get the rows written since the time `since`, in ns.
 
-        The position is adjusted so that at least `least` and at most `most` rows follow it. 0 is the topic's start.
+        The position is adjusted so that at least `min_rows` and at most `max_rows` rows follow it. 0 is the topic's
+        start. By default, no row follows; with `since=0`, the newest `max_rows` do.
         """
-        newest = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
-        sql = f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1"  # noqa: S608
-        older = self.database.query(sql, topic, most, least, at) if at else []
-        found: int = next((position for position, *_ in older or self.database.query(newest, topic, 1, most)), 0)
-        if found > self.archived.ends().get(topic, -1):
-            return found
+        # Take the newest row that is older than `since`. If there is none within the limits, `max_rows` decides.
+        newest_first = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
+        first_older = f"SELECT position FROM ({newest_first}) WHERE written_at < ? LIMIT 1"  # noqa: S608
+        rows = self.database.query(first_older, topic, max_rows, min_rows, since) if since != 0 else []
+        if not rows:
+            rows = self.database.query(newest_first, topic, 1, max_rows)
+        position: int = next((position for position, *_ in rows), 0)
+        if position > self.archived.ends().get(topic, -1):
+            return position
 
         # The position may lie among the archived rows, which SQL cannot count.
-        rows = enumerate(chain.from_iterable(map(reversed, self.newest(topic))))
-        for newer_rows, row in rows:
-            if newer_rows >= most or (newer_rows >= least and row.written_at < at):
+        all_newest_first = chain.from_iterable(map(reversed, self.newest(topic)))
+        for newer_row_count, row in enumerate(all_newest_first):
+            if newer_row_count >= max_rows or (newer_row_count >= min_rows and row.written_at < since):
                 return row.position
         return 0
 
     def watch(self, cursor: Cursor, *, is_watching: bool) -> None:
         """Start or stop waking a cursor when this process writes to its topics."""
-        with self._joining:
-            self._cursors = (*(each for each in self._cursors if each is not cursor), *[cursor] * is_watching)
+        with self._cursors_lock:
+            others = tuple(other for other in self._cursors if other is not cursor)
+            self._cursors = (*others, cursor) if is_watching else others
 
 
 class AlreadyRunningError(QuorumError):
@@ -352,25 +372,29 @@ class Cursor:
     """Reads some topics in order and remembers its position. One thread at a time may use it."""
 
     def __init__(self, store: SqliteStore, after: Mapping[str, int], wakes_on: Collection[str] | None = None) -> None:
-        """`after` has a position for each topic. A row on one of `wakes_on`, by default on any, ends a wait at once."""
+        """Start after each topic's position in `after`.
+
+        When this process writes to a topic in `wakes_on`, by default any of those, a wait ends at once.
+        """
         self._store = store
         self.after = dict(after)
         self.wakes_on = frozenset(after if wakes_on is None else wakes_on)
         self.wake = threading.Event()
         self.read_s = -inf
-        """Monotonic time of the last read, unless more rows are known to wait."""
+        """Monotonic time of the last read, in seconds; minus infinity if more rows are known to wait."""
 
-    def read(self, every_s: float = 0.0) -> list[StoredEvent]:
+    def read(self, min_interval_s: float = 0.0) -> list[StoredEvent]:
         """Return the next rows, at most `PAGE`.
 
-        With `every_s`, rows written by other processes are looked for only once in that many seconds.
+        With `min_interval_s`, rows written by other processes are looked for only once in that many seconds.
         """
-        if (now := time.monotonic()) < self.read_s + every_s:
+        now = time.monotonic()
+        if now < self.read_s + min_interval_s:
             return []
         self.read_s = now
         rows = self._store.page(self.after)
         self.after.update((row.topic, row.position) for row in rows)
-        if len(rows) == PAGE:
+        if len(rows) == PAGE:  # more may be waiting, so the next call must not skip its query
             self.read_s = -inf
         return rows
 
@@ -384,21 +408,21 @@ class Cursor:
     def poll(self, wait_s: float) -> list[StoredEvent]:
         """Return the next rows, or none after `wait_s`. Call `close` after the last poll."""
         self._store.watch(self, is_watching=True)
-        until = time.monotonic() + wait_s
+        give_up_at = time.monotonic() + wait_s
         while True:
             self.wake.clear()
             rows = self.read()
-            left_s = until - time.monotonic()
-            if rows or left_s <= 0:
+            remaining_s = give_up_at - time.monotonic()
+            if rows or remaining_s <= 0:
                 return rows
-            self.wake.wait(min(left_s, POLL_S))
+            self.wake.wait(min(remaining_s, POLL_S))  # another process's write sets no event, so poll for it
 
     def close(self) -> None:
         """Unsubscribe this cursor from notifications of new rows."""
         self._store.watch(self, is_watching=False)
 
 
-def _page(after: Mapping[str, int]) -> tuple[str, list[object]]:
+def _page_query(after: Mapping[str, int]) -> tuple[str, list[object]]:
     """Return the query for a page. SQLite merges the ranges of the index, and stops when the page is full."""
     ranges = " UNION ALL ".join([f"{SELECT} WHERE topic = ? AND position > ?"] * len(after))
     return f"{ranges} ORDER BY position LIMIT {PAGE}", [value for pair in after.items() for value in pair]
@@ -406,4 +430,4 @@ def _page(after: Mapping[str, int]) -> tuple[str, list[object]]:
 
 def _is_large(row: tuple[str, int, bytes, str | None, str | None]) -> bool:
     _topic, _written_at, value, _stream, _slot = row
-    return len(value) >= _LARGE_BYTES
+    return len(value) >= _LARGE_ROW_BYTES

@@ -17,12 +17,12 @@ from quorum.streams.workers.strategy.worker import BookStrategy, JournalBatch
 
 
 def strategy_on(event_log: EmbeddedLog, clock: Callable[[], int]) -> AttachedStrategies:
-    """Return the part that runs the strategy of a book whose SQLite log this process owns."""
-    return AttachedStrategies(partial(_Log, event_log, clock), clock)
+    """Return the service that runs the strategy of a book whose SQLite log this process owns."""
+    return AttachedStrategies(partial(_SqliteStrategyLog, event_log, clock), clock)
 
 
-class _Log:
-    """A `StrategyLog` on the file."""
+class _SqliteStrategyLog:
+    """The `StrategyLog` of a book whose log is in SQLite."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int]) -> None:
         self._log = event_log
@@ -30,9 +30,12 @@ class _Log:
         self._clock = clock
 
     def restore(self, books: Mapping[str, BookStrategy]) -> Mapping[str, int]:
+        """Restore the book's strategy from its snapshot, if it can, and return the journal position to read on from."""
         store = self._store
         name = self._log.book
-        if (row := store.last(STRATEGY_STATES)) and books[name].restore(cast("StateSaved", store.event(row))):
+        snapshot_row = store.last(STRATEGY_STATES)
+        if snapshot_row and books[name].restore(cast("StateSaved", store.event(snapshot_row))):
+            # A row's time of writing may differ from its event's time, so reading starts a little earlier.
             return {name: store.position_before(JOURNAL, books[name].now - MAX_SKEW_NS)}
         return {name: 0}
 
@@ -40,19 +43,20 @@ class _Log:
         return (_batch(self._store, rows) for rows in self._store.pages({JOURNAL: start}))
 
     def publish(self, answers: Sequence[Event]) -> None:
+        """Queue the strategy's answers for the journal. If the inbox is full they are dropped, and repeated later."""
         if inbox := self._log.inbox:
             with suppress(BufferError):
                 for answer in answers:
                     inbox.put(TARGETS, encode(answer), self._clock())
 
     def copy(self, answers: Sequence[Event]) -> None:
-        pass
+        """Do nothing, because an embedded log stores a strategy's answers only in the journal."""
 
     def save(self, saved: StateSaved, position: int) -> None:
         self._store.append([(STRATEGY_STATES, saved)], self._clock())
 
     def close(self) -> None:
-        pass
+        """Do nothing, because the store belongs to the process."""
 
 
 def _batch(store: SqliteStore, rows: Sequence[StoredEvent]) -> JournalBatch:

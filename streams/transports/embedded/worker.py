@@ -1,4 +1,4 @@
-"""The process of a book with an embedded log. The host starts first and stops last, because all other parts need it."""
+"""The process of a book with an embedded log. Its runner starts first and stops last, because all services need it."""
 
 import sys
 import threading
@@ -19,11 +19,11 @@ from quorum.streams.transports.embedded.strategy import strategy_on
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
 
-HOST = "desk"
+RUNNER_NAME = "desk"
 SWITCH_S = 0.0001
 """Python's thread switch interval, in seconds.
 
-It is short because the host releases the interpreter lock at each SQL statement, and must get it back quickly.
+It is short because the runner releases the interpreter lock at each SQL statement, and must get it back quickly.
 """
 
 
@@ -36,8 +36,8 @@ class EmbeddedWorker:
         self._health = health
         self._clock = clock
         self._strategy = strategy_on(event_log, clock)
-        self._host = EmbeddedRunner(event_log, clock, clock.latest, self._strategy)
-        self._replaced: ReplacedError | None = None
+        self._runner = EmbeddedRunner(event_log, clock, clock.latest, self._strategy)
+        self._replaced_error: ReplacedError | None = None
         health.probe("clock", clock.reason)
 
     @contextmanager
@@ -49,52 +49,56 @@ class EmbeddedWorker:
         sys.setswitchinterval(SWITCH_S)
         tune_collector(has_batches=False)
         with Threads(END_S) as threads:
-            threads.start(HOST, partial(self._decide, stopping))
+            threads.start(RUNNER_NAME, partial(self._supervise_runner, stopping))
             yield
-        if self._replaced:
-            raise self._replaced
+        if self._replaced_error:
+            raise self._replaced_error
 
-    def _decide(self, stopping: threading.Event, stop: threading.Event) -> None:
-        """Run the host, and restart it after a failure. Once it has ended for good, tell the other parts to stop."""
+    def _supervise_runner(self, process_stopping: threading.Event, thread_stop: threading.Event) -> None:
+        """Run the sequencer, desk and paper executor until `thread_stop` is set, and restart them after a failure.
 
-        def work() -> None:
-            self._health.running(HOST)
+        Once they have ended for good, set `process_stopping`, because no other service can work without them.
+        """
+
+        def run_once() -> None:
+            self._health.running(RUNNER_NAME)
             try:
-                self._host.run(stop)
+                self._runner.run(thread_stop)
             except ReplacedError as error:
-                self._replaced = error
+                self._replaced_error = error  # no restart, because another process may run the book by now
 
-        self._health.starting(HOST)
-        restart_on_failure(why_failed, self._health, HOST, work, stop)
-        self._host.inbox.close()
-        stopping.set()
+        self._health.starting(RUNNER_NAME)
+        restart_on_failure(why_failed, self._health, RUNNER_NAME, run_once, thread_stop)
+        self._runner.inbox.close()
+        process_stopping.set()
 
-    def run(self, extra_parts: Mapping[str, Callable[[], WorkerService]], stopping: threading.Event) -> None:
-        """Run the strategy, the gateway and further parts until `stopping` is set. Call this while `deciding`.
+    def run(self, extra_services: Mapping[str, Callable[[], WorkerService]], stopping: threading.Event) -> None:
+        """Run the strategy, the gateway and `extra_services`, each in a thread, until `stopping` is set.
 
-        Raises an executor's UnprotectedError once all parts have ended.
+        Call this inside the block of `deciding`. If an executor has stopped and left a position without protection,
+        raise its UnprotectedError once all services have ended.
         """
         registry = self._registry
         clock = self._clock
         registry.load()
-        parts: dict[str, Callable[[], WorkerService]] = {
+        services: dict[str, Callable[[], WorkerService]] = {
             "registry": lambda: registry,
             "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)),
             "strategy": lambda: self._strategy,
-            **extra_parts,
+            **extra_services,
         }
 
-        dangers: list[str] = []
+        unprotected_reasons: list[str] = []
 
-        def work(name: str, make: Callable[[], WorkerService], stop: threading.Event) -> None:
+        def supervise_service(name: str, make_service: Callable[[], WorkerService], stop: threading.Event) -> None:
             try:
-                supervise(why_failed, self._health, name, make, stop)
+                supervise(why_failed, self._health, name, make_service, stop)
             except UnprotectedError as error:
-                dangers.append(str(error))
+                unprotected_reasons.append(str(error))
 
         with Threads(END_S) as threads:
-            for name, make in parts.items():
-                threads.start(name, partial(work, name, make))
+            for name, make_service in services.items():
+                threads.start(name, partial(supervise_service, name, make_service))
             stopping.wait()
-        if dangers:
-            raise UnprotectedError("; ".join(dangers))
+        if unprotected_reasons:
+            raise UnprotectedError("; ".join(unprotected_reasons))

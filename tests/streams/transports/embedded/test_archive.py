@@ -88,7 +88,7 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
             [[row for block in store.newest(topic) for row in block[::-1]] for topic in EVERYTHING],
             [row for block in store.newest(FILLS, by_stream=True) for row in block[::-1]],
             [[*chain(*store.entries(decode_trusted, n, n + 90))] for n, _ in ends],
-            [store.position_before(JOURNAL, at, least=5, most=most) for _, at in ends for most in (150, 9_999)],
+            [store.position_before(JOURNAL, at, min_rows=5, max_rows=most) for _, at in ends for most in (150, 9_999)],
             [store.last(topic) for topic in EVERYTHING],
         ]
 
@@ -116,7 +116,7 @@ def test_a_reader_misses_nothing_when_rows_leave_just_before_its_query(rig: Rig)
 
 
 def test_duckdb_reads_the_exact_events(rig: Rig) -> None:
-    before = [row for row in in_sqlite(rig.log.store) if row[1] not in store._KEYED]
+    before = [row for row in in_sqlite(rig.log.store) if row[1] not in store._KEYED_TOPICS]
     archive(rig)
     files = f"'{rig.log.where}/lake/*/*.parquet'"
     found = duckdb.execute(f'FROM {files} SELECT "offset", topic, written_at, encode(event) ORDER BY 1').fetchall()

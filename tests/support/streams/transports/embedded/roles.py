@@ -25,7 +25,7 @@ def recently(seconds: int = 600) -> int:
 @contextmanager
 def turning(rig: Rig) -> Iterator[None]:
     """Let the host take its own turns, by the real clock."""
-    rig.host._steady = rig.host._latest = rig.strategy._clock = time.time_ns
+    rig.host._steady_clock = rig.host._latest_valid_time = rig.strategy._clock = time.time_ns
     with Threads() as threads:
         threads.run_once("host", rig.host)
         threads.run_once("strategy", rig.strategy)

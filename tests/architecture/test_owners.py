@@ -198,10 +198,10 @@ def test_a_change_by_another_stage_is_found_in_its_code(code: str) -> None:
 
 
 @pytest.mark.parametrize("module", ["step", "delivery"])
-def test_the_step_calls_each_stage_only_through_its_agent(module: str) -> None:
+def test_the_step_calls_each_stage_only_through_its_door(module: str) -> None:
     tree = ast.parse((AGENTS / f"{module}.py").read_text())
     imports = [node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)]
     names = {f"{node.module}.{each.name}".removeprefix("quorum.agents.") for node in imports for each in node.names}
     of_stages = {name for name in names if name.split(".")[0] in (*STAGES, "commands")}
     assert of_stages
-    assert [name for name in of_stages if not name.endswith(".agent")] == []
+    assert [name for name in of_stages if not name.endswith(".stage")] == []

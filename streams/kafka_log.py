@@ -25,10 +25,10 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     TIMEOUT_S,
     Reader,
-    newest_first,
     newest_position,
     offset_at,
     read_back,
+    read_blocks_backwards,
     read_journal,
 )
 from quorum.streams.transports.kafka.records import events_of, heads_of, read_trusted
@@ -142,7 +142,7 @@ class KafkaLog(EventLog):
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
-            for block in newest_first(self.kafka, *partition_id):
+            for block in read_blocks_backwards(self.kafka, *partition_id):
                 yield _events_in(block, topic, book)
 
     def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
@@ -172,7 +172,7 @@ class KafkaLog(EventLog):
         topic's partitions share it, and this one updates it.
         """
         searched_count = 0
-        for block in filter(None, newest_first(self.kafka, topic, partition)):
+        for block in filter(None, read_blocks_backwards(self.kafka, topic, partition)):
             for message in reversed(block):
                 event = read_trusted(message, Event)
                 if not event:
@@ -200,7 +200,7 @@ class KafkaLog(EventLog):
         topics = TARGET_TOPICS if topic == TARGETS else [topic]
         for partition_id in self._check_reachable(current_partitions(self.kafka, topics)):
             searched_count = 0
-            for block in newest_first(self.kafka, *partition_id):
+            for block in read_blocks_backwards(self.kafka, *partition_id):
                 # Comparing bytes is much cheaper than decoding.
                 for message in reversed(block):
                     if any(mark in (message.value() or b"") for mark in marks):

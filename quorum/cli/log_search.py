@@ -312,9 +312,9 @@ def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:
 
 
 def _kind_of_broker(kafka: Kafka) -> Literal["ours", "foreign", "silent"]:
-    from quorum.streams.transports.kafka.cluster import ABSENT, ABSENT_TIMEOUT_S, HIDDEN, Cluster
+    from quorum.streams.transports.kafka.cluster import ABSENT_TIMEOUT_S, TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster
 
     refused = Cluster(kafka).refused(map(kafka.name, TELLTALE_TOPICS), ABSENT_TIMEOUT_S)
-    if len(refused) < len(TELLTALE_TOPICS) or HIDDEN in refused.values():
+    if len(refused) < len(TELLTALE_TOPICS) or TOPIC_NOT_AUTHORIZED in refused.values():
         return "ours"
-    return "foreign" if ABSENT in refused.values() else "silent"
+    return "foreign" if TOPIC_ABSENT in refused.values() else "silent"

@@ -23,8 +23,8 @@ from quorum.streams.transports.kafka.faust.application import commit_regularly, 
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import newest_progress, newest_record
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.reading import newest_checkpoint_with_offset, newest_progress
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk import recovery
 from quorum.streams.workers.desk.batches import RecordBatch, join_into_batches
@@ -47,7 +47,7 @@ def add_agent(app: faust.App, handler: JournalHandler[DeskRole]) -> None:
             yield needed_offset
 
 
-def decide_on(partition: DeskPartition, kafka_records: Iterable[JournalRecord]) -> None:
+def decide_on(partition: DeskPartition, kafka_records: Iterable[JournalFrame]) -> None:
     """Decide on the records of one fetch from the journal, and return once all resulting events are delivered.
 
     Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
@@ -77,7 +77,7 @@ def recover(partition: DeskPartition, offset: int) -> int:
     A desk publishes a book's progress once all events up to that record have been delivered. The progress includes a
     hash of all event ids so far, so it shows whether this desk has come to the same events as the one before it.
     """
-    newest_offset, checkpoint = newest_record(partition.kafka, partition.number)
+    newest_offset, checkpoint = newest_checkpoint_with_offset(partition.kafka, partition.number)
     books = sorted({*partition.given_books, *checkpoint.seqs})
     published = newest_progress(partition.kafka, partition.number, books)
 
@@ -169,7 +169,7 @@ class DeskRole:
         self._assigned_elsewhere = set(range(PARTITIONS)) - partitions
         self._outdated_partitions |= self._assigned_elsewhere
 
-    def handle_fetch(self, number: int, kafka_records: Iterable[JournalRecord]) -> int:
+    def handle_fetch(self, number: int, kafka_records: Iterable[JournalFrame]) -> int:
         """Decide on consecutive records of the journal partition `number`, and return the next offset that it needs."""
         self.is_idle = False  # stays False if this raises, so that no half-changed state is saved
         partition = self.partitions.get(number)

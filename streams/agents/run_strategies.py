@@ -18,8 +18,8 @@ import faust
 from quorum.streams.transports.kafka.faust.application import commit_regularly, input_of
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
-from quorum.streams.transports.kafka.reading import newest_record
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.reading import newest_checkpoint_with_offset
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.strategy.partition_log import PartitionLog
 from quorum.streams.workers.strategy.worker import JournalBatch, Strategies, split_by_book
@@ -53,7 +53,7 @@ class StrategyRole:
         self._is_idle = True
         """Whether no fetch is being processed; False after a failure."""
 
-    def handle_fetch(self, partition: int, kafka_records: Iterable[JournalRecord]) -> int:
+    def handle_fetch(self, partition: int, kafka_records: Iterable[JournalFrame]) -> int:
         """Run the strategies on consecutive records of a journal partition, and return the first offset they need."""
         self._is_idle = False  # stays False if this raises, so that no half-changed state is saved
 
@@ -85,7 +85,7 @@ class StrategyRole:
         self.partitions[partition] = strategies
 
         # The sequencer's newest checkpoint lists the books that are running.
-        newest_offset, checkpoint = newest_record(self._kafka, partition)
+        newest_offset, checkpoint = newest_checkpoint_with_offset(self._kafka, partition)
         self._recovered_offsets[partition] = newest_offset
         strategies.start(checkpoint.seqs)
 

@@ -33,11 +33,21 @@ from quorum.schemas.topics import (
 )
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, TimelineFollower
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
-from quorum.streams.transports.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
-from quorum.streams.transports.kafka.cluster import Cluster, no_topic
+from quorum.streams.transports.kafka.blocked_partitions import (
+    BlockedPartition,
+    TransactionWatch,
+    blocked_partitions_message,
+)
+from quorum.streams.transports.kafka.cluster import Cluster, missing_topics_message
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import Reader, offset_at, read_back
-from quorum.streams.transports.kafka.records import entries_of, header_of, position_of, read_trusted, report_skipped
+from quorum.streams.transports.kafka.records import (
+    checkpoint_of,
+    header_of,
+    journal_records_of,
+    read_trusted,
+    report_skipped,
+)
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId, SequencerCheckpoint, partitions_of
 
@@ -80,7 +90,7 @@ class KafkaWatcher(Watcher):
         self._newest = left
         if self._kafka.name(JOURNAL) in absent:
             self._journal_read.clear()
-        return no_topic(self._kafka, absent)
+        return missing_topics_message(self._kafka, absent)
 
     def __enter__(self) -> Self:
         blocked = self._blocked()  # first, because it may take a while, and what is read should be fresh
@@ -136,7 +146,7 @@ class KafkaWatcher(Watcher):
             self._process(message)
         self._read_journal_ends()
 
-    def _blocked(self) -> list[Blocked]:
+    def _blocked(self) -> list[BlockedPartition]:
         return self._transactions.blocked() if self._transactions else []
 
     def _process(self, message: Message) -> None:
@@ -162,13 +172,13 @@ class KafkaWatcher(Watcher):
             return
         with _reader(self._kafka) as reader:
             for message in chain.from_iterable(reader.read_to_end(starts)):
-                if (position := position_of(message)) is not None:
+                if (position := checkpoint_of(message)) is not None:
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
 
 
-def _note_blocked(overview: Overview, blocked: Sequence[Blocked]) -> None:
+def _note_blocked(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
     for name, view in overview.books.items():
-        view.blocked = about_blocked(
+        view.blocked = blocked_partitions_message(
             [each for each in blocked if each.concerns(name, has_accounts=bool(view.accounts))]
         )
 
@@ -215,8 +225,8 @@ class KafkaFollower(TimelineFollower):
         for message in records:
             topic = self._reader.topic_of(message)
             if topic == JOURNAL:
-                self._on_entries(entries_of(message))
-                if position := position_of(message):
+                self._on_entries(journal_records_of(message))
+                if position := checkpoint_of(message):
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
             elif (event := read_trusted(message, Event)) and TOPIC_OF[type(event)] == topic:
                 self._on_output(event)
@@ -237,7 +247,7 @@ class KafkaFollower(TimelineFollower):
                 starts[topic, n] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
         skipped = {}
         for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
-            positions = (position_of(each) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
+            positions = (checkpoint_of(each) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
             skipped[n] = next(filter(None, positions), SequencerCheckpoint())
         return starts, skipped
 

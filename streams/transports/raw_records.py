@@ -55,7 +55,7 @@ def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused
     )
 
 
-class EntryHead(msgspec.Struct, gc=False):
+class RecordHead(msgspec.Struct, gc=False):
     """The fields that a journal record has in every version."""
 
     type: str
@@ -64,14 +64,14 @@ class EntryHead(msgspec.Struct, gc=False):
     seq: int
     observed_at: int
     checksum: int = 0
-    """The checksum of a fill or another executor's event, if `read_recalled` has decoded it; otherwise 0."""
+    """The checksum of a fill or another executor's event, if `read_head_with_checksum` has decoded it; otherwise 0."""
 
 
-read_head = msgspec.json.Decoder(EntryHead).decode
+read_head = msgspec.json.Decoder(RecordHead).decode
 _EXECUTOR_TYPES = frozenset(event_type.__name__ for event_type, topic in TOPIC_OF.items() if topic == FILLS)
 
 
-def read_recalled(line: bytes) -> EntryHead:
+def read_head_with_checksum(line: bytes) -> RecordHead:
     """Decode the head of a journal record. For an executor's event, such as a fill, also compute its checksum.
 
     The checksum tells a repeated fill from a different one under the same id.

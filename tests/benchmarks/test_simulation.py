@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from benchmarks.simulation import main, rows_of
-from quorum.streams.transports.kafka.reading import blocked
+from quorum.streams.transports.kafka.reading import no_records_message
 from tests.support.system.bugs import BUGS
 from tests.support.system.run import COMMAND
 
@@ -69,5 +69,7 @@ def test_the_command_rejects_what_it_cannot_do(arguments: str) -> None:
 
 
 def test_the_tally_has_one_row_for_all_blocked_partitions() -> None:
-    counts = Counter({blocked("ticks", 1, 5): 2, blocked("paper-fills", 3, 1_700): 1, "zombie": 4})
+    counts = Counter(
+        {no_records_message("ticks", 1, 5): 2, no_records_message("paper-fills", 3, 1_700): 1, "zombie": 4}
+    )
     assert list(rows_of(counts).values()) == [3, 4]

@@ -22,7 +22,7 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.partition import SNAPSHOTS_AT_ONCE, DeskPartition
@@ -111,7 +111,7 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
     last = publish(kafka, HISTORY, 8)
     publisher = KafkaPublisher(kafka)
-    records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
+    records = [JournalFrame.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
     decide_on(desk, records[:10])
     decide_on(desk, records[10:])
@@ -212,7 +212,7 @@ def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, m
     books = [msgspec.structs.replace(HISTORY.book, name=name) for name in names]
     desk = DeskPartition(kafka, PARTITION, books, KafkaPublisher(kafka))
     for offset in range(2):
-        decide_on(desk, [JournalRecord(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
+        decide_on(desk, [JournalFrame(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
     desk.snapshots.finish()
     assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
@@ -243,5 +243,5 @@ def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) 
         headers = frame_headers(SequencerCheckpoint({NEIGHBOR: seq} if seq else {}, {}), int(bool(line)))
         producer.produce(kafka.name(JOURNAL), partition=PARTITION, value=line, headers=headers)
         producer.flush()
-        decide_on(desks[seq], [JournalRecord(PARTITION, seq, line, headers)])
+        decide_on(desks[seq], [JournalFrame(PARTITION, seq, line, headers)])
     assert first.runners[NEIGHBOR].seq == len(entries)

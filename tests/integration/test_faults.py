@@ -20,7 +20,7 @@ from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.partition import DeskPartition
@@ -91,9 +91,9 @@ def test_a_desk_logs_a_failed_snapshot_and_continues(
     assert desk.runners[book.name].seq == processed + 1
 
 
-def _record(book: Book, seq: int) -> JournalRecord:
+def _record(book: Book, seq: int) -> JournalFrame:
     headers = frame_headers(SequencerCheckpoint({book.name: seq}), 1)
-    return JournalRecord(partition_of(book.name), seq - 1, encode(_clock(book, seq)), headers)
+    return JournalFrame(partition_of(book.name), seq - 1, encode(_clock(book, seq)), headers)
 
 
 def _unsaved(book: Book) -> float:

@@ -29,7 +29,7 @@ from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
 from quorum.streams.workers.desk.partition import DeskPartition
@@ -196,7 +196,7 @@ class Roles:
             executor._publish_due_answers()
 
     def _decide(self) -> None:
-        decide_on(self._desk, map(JournalRecord.of, self._journal.poll(0.1)))
+        decide_on(self._desk, map(JournalFrame.of, self._journal.poll(0.1)))
         self._publisher.confirm()
         self._decided = self._desk.runners[BOOK.name].seq if self._desk.runners else 0
 

@@ -23,7 +23,7 @@ from quorum.streams.transports.kafka import cluster
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.session import ROOT
@@ -119,7 +119,7 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
     records: asyncio.Queue[bytes] = asyncio.Queue()
     loop = asyncio.get_running_loop()
 
-    def process(_desk: object, _partition: int, fetched: Iterator[JournalRecord]) -> int:
+    def process(_desk: object, _partition: int, fetched: Iterator[JournalFrame]) -> int:
         loop.call_soon_threadsafe(records.put_nowait, next(fetched).value)
         return 0
 

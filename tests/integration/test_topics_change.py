@@ -26,7 +26,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.ops.status import BookStatus, status_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
-from quorum.streams.transports.kafka.blocked_partitions import Blocked, TransactionWatch
+from quorum.streams.transports.kafka.blocked_partitions import BlockedPartition, TransactionWatch
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
@@ -243,7 +243,7 @@ def test_one_look_finds_an_old_transaction_but_no_new_one(kafka: Kafka) -> None:
     assert TransactionWatch(kafka, ["ticks"]).blocked() == []
     leave_open(kafka, 2, trade(1, at=time.time_ns() - NS_PER_MIN))
     send(kafka, trade(2), 2)
-    wait_for(lambda: TransactionWatch(kafka, ["ticks"]).blocked() == [Blocked(kafka.namespace, "ticks", 2, 0)])
+    wait_for(lambda: TransactionWatch(kafka, ["ticks"]).blocked() == [BlockedPartition(kafka.namespace, "ticks", 2, 0)])
     transactional(kafka)
     wait_for(lambda: TransactionWatch(kafka, ["ticks"]).blocked() == [])
 

@@ -24,7 +24,7 @@ from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.app import create_app
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.window_handler import WindowHandler
 from quorum.streams.workers.feeds.window_processor import PartitionState
@@ -68,7 +68,7 @@ def test_a_journal_agent_commits_what_it_has_processed_and_skips_what_it_does_no
 ) -> None:
     seen: list[int] = []
 
-    def handle_fetch(_partition: int, records: Iterable[JournalRecord]) -> int:
+    def handle_fetch(_partition: int, records: Iterable[JournalFrame]) -> int:
         seen.extend(each.offset for each in records)
         return 90
 

@@ -16,7 +16,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.topic_rules import planned
+from quorum.streams.transports.kafka.topic_rules import plan_topic
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import partitions_of
 from tests.support.patience import PATIENCE_S, wait_for
@@ -62,7 +62,7 @@ def shared_broker() -> Iterator[Kafka]:
 def create_topics_of(kafka: Kafka, roles: Collection[str]) -> None:
     """Create only the topics that these roles write or read, and wait until they accept records."""
     topics = [topic for topic in TOPICS if {*topic.written_by, *topic.read_by}.intersection(roles)]
-    plans = [planned(kafka, topic, replicas=1) for topic in topics]
+    plans = [plan_topic(kafka, topic, replicas=1) for topic in topics]
     cluster = Cluster(kafka)
     new = [NewTopic(plan.name, plan.partitions, 1, config=plan.config) for plan in plans]
     for answer in cluster.admin.create_topics(new, operation_timeout=PATIENCE_S).values():

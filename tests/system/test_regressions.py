@@ -16,7 +16,7 @@ from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_trusted
+from quorum.streams.transports.kafka.records import JournalFrame, journal_records_of, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
@@ -114,7 +114,7 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
         for has_entry in (True, False, True):  # a record without entries carries only the input positions
             journal.write([journal.entry(journal.clock(BOOK.name, kernel.now), BOOK.name)] if has_entry else [])
         kernel.sleep(1)
-        records = [JournalRecord.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
+        records = [JournalFrame.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
             desk = DeskRole(KAFKA)
             desk.handle_fetch(PARTITION, share)
@@ -141,7 +141,7 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
         Sequencer(KAFKA, PARTITION, Registry(KafkaLog(KAFKA), [BOOK]), start="earliest").run(
             cast("threading.Event", stopping)
         )
-        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in entries_of(each)]
+        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in journal_records_of(each)]
         assert ids[0] == tick.id
         assert len(set(ids)) == len(ids) > 3
 

@@ -43,7 +43,7 @@ from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.reading import Reader, newest_position, read_back, read_events
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import partitions_of
@@ -88,7 +88,7 @@ class FromStart(WorkerService):
             while True:
                 yield 0
                 if records := reader.poll(0.5):
-                    self._role.handle_fetch(N, [*map(JournalRecord.of, records)])
+                    self._role.handle_fetch(N, [*map(JournalFrame.of, records)])
         self._role.save()
 
 
@@ -318,7 +318,7 @@ def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkey
             stage.send("control", change_request(msgspec.structs.replace(BOOK, name=name), "test"))
             stage.kernel.sleep(9)
         stage.cut(SNAPSHOTS, 0)
-        records = map(JournalRecord.of, read_back(KAFKA, JOURNAL, N, 0))
+        records = map(JournalFrame.of, read_back(KAFKA, JOURNAL, N, 0))
         first = next(each.offset for each in records if any(entry.book == name for entry in each.entries() or ()))
         starts = restore(KAFKA, N, {each: BookRunner(each) for each in (BOOK.name, name)})
         assert starts[BOOK.name] == 0 < first - 6 <= starts[name] <= first

@@ -10,7 +10,7 @@ from confluent_kafka import KafkaError as Code
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
-from quorum.streams.transports.kafka.failover import persist
+from quorum.streams.transports.kafka.failover import retry_during_failover
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back, read_journal
 from quorum.streams.transports.kafka.settings import partition_of
@@ -58,7 +58,7 @@ def test_a_request_is_repeated_while_another_answer_is_possible(
 
     def ask() -> None:
         with pytest.raises(KafkaException):
-            persist(fail, lambda _: brokers, 10)
+            retry_during_failover(fail, lambda _: brokers, 10)
         assert round((broker.kernel.now - START) / NS_PER_S) == patience_s
 
     run(broker, ask)

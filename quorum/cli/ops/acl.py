@@ -56,16 +56,16 @@ def acl(
     )
     from quorum.streams.transports.kafka.admin import create_topics
     from quorum.streams.transports.kafka.cluster import Cluster
-    from quorum.streams.transports.kafka.topic_rules import all_planned, creation_commands
+    from quorum.streams.transports.kafka.topic_rules import creation_commands, plan_all_topics
 
     users = users_of(user or [])
     kafka = cluster()
     if print_topics:
         refuse_options(ctx, "--print-topics", "apply", "yes", "user", "table", "as_commands")
         if as_json:
-            print_json({"topics": to_builtins(all_planned(kafka))})
+            print_json({"topics": to_builtins(plan_all_topics(kafka))})
         else:
-            say(*creation_commands(all_planned(kafka)))
+            say(*creation_commands(plan_all_topics(kafka)))
         return
     refuse_options(ctx, "a call without --print-topics", "as_json")
     if table or as_commands:

@@ -33,7 +33,7 @@ from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
-from quorum.streams.transports.kafka.cluster import NO_TOPIC, Cluster, no_topic, topic_ids
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT_ERRORS, Cluster, missing_topics_message, topic_ids
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.transports.kafka.reading import Reader
@@ -173,8 +173,8 @@ class Archiver(WorkerService):
         elif error.code() == Code._AUTO_OFFSET_RESET and place in self._archivers:  # noqa: SLF001
             self._fail(place, KafkaError(f"{place[0]}/{place[1]}: {error.str()}"))
             self._consumer.pause([TopicPartition(*place)])
-        elif error.code() in NO_TOPIC:
-            log.warning(no_topic(self._kafka, [place[0]]))  # the group assigns it again once it exists
+        elif error.code() in TOPIC_ABSENT_ERRORS:
+            log.warning(missing_topics_message(self._kafka, [place[0]]))  # the group assigns it again once it exists
         else:
             raise KafkaException(error)
 

@@ -26,7 +26,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import await_commits, newest_position, read_back, read_events
-from quorum.streams.transports.kafka.records import JournalRecord, position_of
+from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, uses_executor
@@ -86,7 +86,7 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
         raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
     present = _present(kafka, n, books)
     read = newest_position(kafka, n).fills_read(n)
-    oldest = next(filter(None, map(position_of, read_back(kafka, JOURNAL, n, 0))), None)
+    oldest = next(filter(None, map(checkpoint_of, read_back(kafka, JOURNAL, n, 0))), None)
     if oldest is None or (journal_low and (oldest.fills_read(n) > high or _lacks_landmark(oldest, books, present))):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
     journaled = _journaled(kafka, n, books, lambda offset: progress(offset, journal_end))
@@ -114,9 +114,9 @@ def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
         report(message.offset() or 0)
         if not _TYPES.search(message.value() or b""):
             continue
-        if (entries := JournalRecord.of(message).entries()) is None:
+        if (entries := JournalFrame.of(message).entries()) is None:
             raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
-        read = (position_of(message) or SequencerCheckpoint()).fills_read(n)
+        read = (checkpoint_of(message) or SequencerCheckpoint()).fills_read(n)
         yield from (_Journaled(each, read) for each in entries if is_from_executor(each, books.get(each.book)))
 
 

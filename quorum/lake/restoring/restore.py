@@ -36,7 +36,7 @@ from quorum.streams.transports.kafka.records import headers_in, heads_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF
-from quorum.streams.transports.raw_records import EntryHead, read_head
+from quorum.streams.transports.raw_records import RecordHead, read_head
 from quorum.streams.workers.sequencer.writer import PRODUCERS, transactional_id
 
 THREADS = 4
@@ -131,7 +131,7 @@ def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
 
     No desk would repeat it, so executors would obey the older limits. A book that the lake lacks entirely has none.
     """
-    answers: dict[str, EntryHead] = {}
+    answers: dict[str, RecordHead] = {}
     for record in (each for batch in records_in(store, chain) for each in batch):
         with suppress(*UNREADABLE):
             if (head := read_head(record.value or b"")).type in _ANSWERS:

@@ -8,7 +8,7 @@ from quorum.files.atomic_writes import atomic_write, sync
 from quorum.files.locks import lock_file
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.streams.transports.embedded.database import FILE
-from quorum.streams.transports.embedded.parquet_tier import Lake, PartFile
+from quorum.streams.transports.embedded.parquet_tier import ArchivedFile, Lake
 from quorum.streams.transports.embedded.store import LOCK, SqliteStore
 
 SOURCE_FILE = "backup-of"
@@ -54,7 +54,7 @@ def _make_self_contained(store: SqliteStore, copy: Path) -> None:
 
         # The archived files that the copy lists go into its own folder, for which an empty location stands.
         if connection.execute("SELECT 1 FROM facts WHERE name = 'archived'").fetchall():
-            for file in map(PartFile._make, connection.execute("SELECT * FROM parts")):
+            for file in map(ArchivedFile._make, connection.execute("SELECT * FROM parts")):
                 if not lake.has(file):
                     lake.write(file.name, store.archived.content_of(file))
             connection.execute("UPDATE parts SET place = ''")

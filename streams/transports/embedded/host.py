@@ -33,7 +33,7 @@ from quorum.streams.transports.embedded.database import PAGE
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import INPUTS, POLL_S, Cursor, record_of
-from quorum.streams.transports.raw_records import RawRecord, local_record, read_recalled, refusal
+from quorum.streams.transports.raw_records import RawRecord, local_record, read_head_with_checksum, refusal
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
@@ -276,7 +276,7 @@ class EmbeddedRunner(WorkerService):
 
         # The newest journal records say where the numbering continues, and which inputs would be duplicates.
         recent_inputs: list[tuple[str, int]] = []
-        for heads in store.entries(read_recalled, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)):
+        for heads in store.entries(read_head_with_checksum, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)):
             self._numbering.seqs[heads[-1].book] = heads[-1].seq
             recent_inputs += map(self._numbering.recall, heads)
         self._intake.remember(dict(recent_inputs))

@@ -39,7 +39,7 @@ _ARCHIVE_SCHEMA = (
 _position = attrgetter("position")
 
 
-class PartFile(NamedTuple):
+class ArchivedFile(NamedTuple):
     """A SQLite log's record of one archived file: a topic's old events as Parquet, or a manifest of such files."""
 
     name: str
@@ -63,7 +63,7 @@ class Lake:
         self.local = FolderStore(folder / LAKE)
         self.store_at = cache(open_store)
 
-    def read(self, file: PartFile) -> bytes:
+    def read(self, file: ArchivedFile) -> bytes:
         """Return a file's bytes. Raises LogError, naming it, if it is missing, changed or out of reach."""
         try:
             store = self.store_at(file.place) if file.place else self.local
@@ -75,7 +75,7 @@ class Lake:
             raise LogError(f"{store.where}/{file.name}: this part of the log {fault}; copy it back from a backup")
         return data
 
-    def has(self, file: PartFile) -> bool:
+    def has(self, file: ArchivedFile) -> bool:
         """Return whether the book's folder has an intact copy of a file."""
         with suppress(LogError):
             return bool(self.read(file._replace(place="")))
@@ -101,7 +101,7 @@ class ParquetTier:
     def __init__(self, database: Database) -> None:
         self._database = database
         self.lake = Lake(database.folder)
-        self._decoded_segment: dict[PartFile, list[StoredEvent]] = {}
+        self._decoded_segment: dict[ArchivedFile, list[StoredEvent]] = {}
         self._cached_ends: dict[str, int] | None = None
 
     @contextmanager
@@ -139,10 +139,10 @@ class ParquetTier:
         for page_first in range(first, last + 1, PAGE):
             page_last = min(page_first + PAGE - 1, last)
             for *columns, stream in self._database.query(f"{sql} AND +slot IS NULL", page_first, page_last):
-                file_stream = "" if stream is None or is_public(stream) else stream
+                file_stream = "" if stream is None or is_market_or_text_stream(stream) else stream
                 yield StoredEvent(*columns), file_stream
 
-    def add_segment(self, files: Sequence[PartFile]) -> None:
+    def add_segment(self, files: Sequence[ArchivedFile]) -> None:
         """Register newly archived files, which must already be on disk. From then on, their rows are read from them."""
         # Each topic's newest `OVERLAP_ROWS` are still read from SQLite, so that reading them opens no Parquet file.
         archived_ends = dict(self.ends())
@@ -167,7 +167,9 @@ class ParquetTier:
             sql = "SELECT DISTINCT stream FROM events WHERE stream NOT NULL"
             streams = self._database.query(sql) if topic == JOURNAL else ()
             last_deletable = {
-                stream: self._nth_newest_position("stream", stream, PAGE) for (stream,) in streams if is_public(stream)
+                stream: self._nth_newest_position("stream", stream, PAGE)
+                for (stream,) in streams
+                if is_market_or_text_stream(stream)
             }
 
             # The transactions are small, because the desk's commits wait for them.
@@ -194,7 +196,7 @@ class ParquetTier:
         rows = self._database.query(f"{sql} LIMIT 1 OFFSET ?", name, last, skipped)
         return next((position for (position,) in rows), 0)
 
-    def relocate(self, file: PartFile) -> None:
+    def relocate(self, file: ArchivedFile) -> None:
         """Record that an archived file is now stored at `file.place`."""
         self._database.change("UPDATE parts SET place = ? WHERE name = ?", file.place, file.name)
 
@@ -207,25 +209,25 @@ class ParquetTier:
         """
         return json.loads(self._database.fact("archived") or "{}") if self._cached_ends is None else self._cached_ends
 
-    def _select_files(self, clause: str, *values: object) -> list[PartFile]:
+    def _select_files(self, clause: str, *values: object) -> list[ArchivedFile]:
         """Return the archived files that an SQL clause selects; none if nothing has been archived."""
         if not self._database.fact("archived"):
             return []
         rows = self._database.query(f"SELECT * FROM parts {clause}", *values)  # noqa: S608
-        return list(map(PartFile._make, rows))
+        return list(map(ArchivedFile._make, rows))
 
-    def files(self) -> Iterator[PartFile]:
+    def files(self) -> Iterator[ArchivedFile]:
         """Yield all archived Parquet files and manifests of this log, in the order of writing."""
         yielded_count = 0
         while page := self._select_files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, yielded_count):
             yield from page
             yielded_count += len(page)
 
-    def newest_manifest(self) -> PartFile | None:
+    def newest_manifest(self) -> ArchivedFile | None:
         """Return the manifest of the last segment."""
         return next(iter(self._select_files("WHERE topic = ? ORDER BY last DESC LIMIT 1", MANIFESTS)), None)
 
-    def content_of(self, file: PartFile) -> bytes:
+    def content_of(self, file: ArchivedFile) -> bytes:
         """Return an archived file's bytes, checked against its digest, even if it was uploaded since its lookup."""
         try:
             return self.lake.read(file)
@@ -236,7 +238,7 @@ class ParquetTier:
                 raise
             return self.lake.read(up_to_date)
 
-    def _files_by_segment(self, topic: str, after: int) -> Iterator[list[PartFile]]:
+    def _files_by_segment(self, topic: str, after: int) -> Iterator[list[ArchivedFile]]:
         """Yield a topic's archived files that have rows after the position `after`, one segment's at a time."""
         # A segment has at most one file of a topic for each input topic, so this limit fetches all of the next one's.
         clause = "WHERE topic = ? AND last > ? ORDER BY last LIMIT ?"
@@ -262,7 +264,7 @@ class ParquetTier:
             }
             self._decoded_segment = rows_by_file
             yield from merge(
-                *(within(rows, after[file.topic], ends[file.topic]) for file, rows in rows_by_file.items())
+                *(rows_in_range(rows, after[file.topic], ends[file.topic]) for file, rows in rows_by_file.items())
             )
         self._decoded_segment = {}
 
@@ -275,17 +277,17 @@ class ParquetTier:
             "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
         )
         for _, segment_files in groupby(files, attrgetter("segment")):
-            rows_per_file = [within(rows_of(self.content_of(file), topic), 0, last) for file in segment_files]
+            rows_per_file = [rows_in_range(rows_of(self.content_of(file), topic), 0, last) for file in segment_files]
             rows = list(merge(*rows_per_file))
             for block_end in range(len(rows), 0, -PAGE):
                 yield rows[max(0, block_end - PAGE) : block_end]
 
 
-def is_public(stream: str) -> bool:
+def is_market_or_text_stream(stream: str) -> bool:
     """Return whether a stream has market data or texts. Only their names have the form `TYPE/KEY`."""
     return "/" in stream
 
 
-def within(rows: list[StoredEvent], after: int, last: int) -> list[StoredEvent]:
+def rows_in_range(rows: list[StoredEvent], after: int, last: int) -> list[StoredEvent]:
     """Return the sorted rows whose positions are above `after`, and at most `last`."""
     return rows[bisect_right(rows, after, key=_position) : bisect_right(rows, last, key=_position)]

@@ -15,11 +15,11 @@ from quorum.lake.format.chain_elements import File, digest_of, file_of
 from quorum.lake.format.embedded import MANIFESTS, PartManifest, StoredEvent, manifest_name, parquet_of, rows_of
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import LogError, QuorumError
-from quorum.streams.transports.embedded.parquet_tier import PartFile
+from quorum.streams.transports.embedded.parquet_tier import ArchivedFile
 from quorum.streams.transports.embedded.store import SqliteStore
 
 
-def write_in_child(store: SqliteStore, first: int, last: int) -> list[PartFile]:
+def write_in_child(store: SqliteStore, first: int, last: int) -> list[ArchivedFile]:
     """Archive the log's rows from position `first` through `last` in a child process, and return the files written.
 
     Raises LogError or OSError.
@@ -29,10 +29,10 @@ def write_in_child(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     if child.returncode != 0:
         _, _, last_error_line = child.stderr.strip().rpartition("\n")
         raise LogError(last_error_line or f"their writer ended with status {child.returncode}")
-    return msgspec.json.decode(child.stdout, type=list[PartFile])
+    return msgspec.json.decode(child.stdout, type=list[ArchivedFile])
 
 
-def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
+def write_segment(store: SqliteStore, first: int, last: int) -> list[ArchivedFile]:
     """Write the log's rows from position `first` through `last` to Parquet files, and then a manifest of those.
 
     Return all files, the manifest last. They are on the disk by then. Raises LogError, StoreError or OSError.
@@ -61,12 +61,12 @@ def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     )
     name = manifest_name(first)
     store.archived.lake.write(name, manifest)
-    return [*files, PartFile(name, digest_of(manifest), MANIFESTS, "", first, last)]
+    return [*files, ArchivedFile(name, digest_of(manifest), MANIFESTS, "", first, last)]
 
 
 def _write_file(
     store: SqliteStore, segment_start: int, topic: str, stream: str, rows: list[StoredEvent]
-) -> tuple[PartFile, File]:
+) -> tuple[ArchivedFile, File]:
     """Write a segment's rows of one topic and stream to a Parquet file, and check that it reads back.
 
     Return the file's description in two forms: for the SQLite log, and for the segment's manifest.
@@ -78,7 +78,7 @@ def _write_file(
     except UNREADABLE:
         raise LogError(f"{store.folder}: an event for {name} is damaged; restore a backup") from None
     store.archived.lake.write(name, data)
-    file = PartFile(name, digest_of(data), topic, stream, segment_start, rows[-1].position)
+    file = ArchivedFile(name, digest_of(data), topic, stream, segment_start, rows[-1].position)
 
     # The rows will be deleted from SQLite, so the file must give them back exactly.
     if rows_of(store.archived.lake.read(file), topic) != rows:

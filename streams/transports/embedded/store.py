@@ -23,7 +23,7 @@ from quorum.schemas.codec import UNREADABLE, decode_trusted, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
 from quorum.streams.transports.embedded.database import LAST_POSITION, PAGE, SELECT, Database
-from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_public, within
+from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_market_or_text_stream, rows_in_range
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
@@ -290,7 +290,7 @@ class SqliteStore:
             if after < self.archived.ends().get(JOURNAL, 0):  # these rows are archived
                 rows = self.page({JOURNAL: after})
                 last_position = rows[-1].position
-                joined_lines = b"\n".join(row.value for row in within(rows, after, until))
+                joined_lines = b"\n".join(row.value for row in rows_in_range(rows, after, until))
             if not joined_lines:
                 return
 
@@ -315,7 +315,7 @@ class SqliteStore:
         while True:
             raw_rows = self.database.query(sql, name, oldest_yielded, block_size)
             # The archive has no index by stream of market data or texts, so those are read from SQLite alone.
-            archived_end = 0 if is_public(stream) else self.archived.ends().get(topic, 0)
+            archived_end = 0 if is_market_or_text_stream(stream) else self.archived.ends().get(topic, 0)
             rows = [row for row in map(StoredEvent._make, reversed(raw_rows)) if row.position > archived_end]
             if not rows:
                 break

@@ -18,11 +18,11 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Role
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Probe, Threads
-from quorum.streams.transports.kafka.cluster import DESCRIBE_TIMEOUT_S, Cluster, no_topic
+from quorum.streams.transports.kafka.cluster import DESCRIBE_TIMEOUT_S, Cluster, missing_topics_message
 from quorum.streams.transports.kafka.permissions import (
     TOPIC,
     Right,
-    denied,
+    missing_rights_message,
     rights_of,
 )
 from quorum.streams.transports.kafka.settings import Kafka
@@ -52,9 +52,11 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
 
         reason = ""
         if lacking_rights:
-            reason = denied(kafka, [right._replace(name=kafka.name(right.name)) for right in lacking_rights])
+            reason = missing_rights_message(
+                kafka, [right._replace(name=kafka.name(right.name)) for right in lacking_rights]
+            )
         elif absent_topics:
-            reason = no_topic(kafka, absent_topics)
+            reason = missing_topics_message(kafka, absent_topics)
 
         # The check repeats every few seconds, so only changes are logged.
         if reason and reason != probe.reason:

@@ -22,10 +22,10 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
-from quorum.streams.transports.kafka.permissions import TOPIC, Right, denied
+from quorum.streams.transports.kafka.permissions import TOPIC, Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.transports.kafka.topic_check import wanted_replicas
-from quorum.streams.transports.kafka.topic_rules import REPLICAS, planned
+from quorum.streams.transports.kafka.topic_rules import REPLICAS, plan_topic
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId
 
 log = getLogger("quorum.topics")
@@ -44,7 +44,7 @@ def create_topics(kafka: Kafka) -> list[str]:
     created: list[str] = []
     if missing_topics := cluster.missing(partition_counts):
         replicas = _choose_replica_count(kafka, cluster, broker_count, kafka.name(missing_topics[0].name))
-        plans = [planned(kafka, topic, replicas) for topic in missing_topics]
+        plans = [plan_topic(kafka, topic, replicas) for topic in missing_topics]
         requests = [NewTopic(plan.name, plan.partitions, replicas, config=plan.config) for plan in plans]
         answers = cluster.admin.create_topics(requests, operation_timeout=CHANGE_TIMEOUT_S)
         for name, answer in answers.items():
@@ -128,7 +128,7 @@ def _confirm_topic_change(kafka: Kafka, cluster: Cluster, verb: str, name: str, 
     Another worker that starts at the same time may have been first, which is no error. For any other failure, raise
     KafkaError with its remedy.
     """
-    not_permitted = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
+    not_permitted = missing_rights_message(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
     message_by_error = {
         "TOPIC_AUTHORIZATION_FAILED": not_permitted,
         "TOPIC_ALREADY_EXISTS": "",

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.topics import CONTROL, PAPER_FILLS
 from quorum.streams.supervisor.monitoring.metrics import BLOCKED
 from quorum.streams.transports.kafka.cluster import Cluster
-from quorum.streams.transports.kafka.failover import listed_offset
+from quorum.streams.transports.kafka.failover import offset_in_answer
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId
@@ -36,7 +36,7 @@ COMMANDS_PARTITION = (CONTROL, 0)
 log = getLogger("quorum.transactions")
 
 
-class Blocked(NamedTuple):
+class BlockedPartition(NamedTuple):
     """A partition that cannot be read from `offset` on. `topic` is without the `namespace`."""
 
     namespace: str
@@ -54,7 +54,7 @@ class Blocked(NamedTuple):
         return not (self.topic == PAPER_FILLS and has_accounts)  # a book with real accounts has no paper fills
 
 
-def about_blocked(blocked: Sequence[Blocked]) -> str:
+def blocked_partitions_message(blocked: Sequence[BlockedPartition]) -> str:
     """Return the message that names partitions which an open transaction blocks, and the remedy; empty if none."""
     if not blocked:
         return ""
@@ -79,7 +79,7 @@ def why_commands_wait(kafka: Kafka) -> str:
     _, written_end = bounds_of(kafka, [COMMANDS_PARTITION], level=IsolationLevel.READ_UNCOMMITTED)[COMMANDS_PARTITION]
     _, readable_end = bounds_of(kafka, [COMMANDS_PARTITION])[COMMANDS_PARTITION]
     return (
-        about_blocked([Blocked(kafka.namespace, *COMMANDS_PARTITION, readable_end)])
+        blocked_partitions_message([BlockedPartition(kafka.namespace, *COMMANDS_PARTITION, readable_end)])
         if readable_end < written_end
         else ""
     )
@@ -91,12 +91,12 @@ class TransactionWatch:
     def __init__(self, kafka: Kafka, topics: Iterable[str]) -> None:
         self._kafka = kafka
         self._topics = sorted(set(topics))
-        self._open_since: dict[Blocked, float] = {}
+        self._open_since: dict[BlockedPartition, float] = {}
         """The monotonic time at which each open transaction was first observed."""
-        self._blocked: list[Blocked] = []
+        self._blocked: list[BlockedPartition] = []
         self._next_check_at = 0.0
 
-    def blocked(self) -> list[Blocked]:
+    def blocked(self) -> list[BlockedPartition]:
         """Return the blocked partitions. Kafka is asked every `EVERY_S`; where it does not answer, nothing changes."""
         if time.monotonic() >= self._next_check_at:
             self._next_check_at = time.monotonic() + EVERY_S
@@ -116,11 +116,11 @@ class TransactionWatch:
                 BLOCKED.labels(freed.topic, str(freed.partition)).set(0)
         for blockage in blocked_now:
             if blockage not in blocked_before:
-                log.error("a partition is blocked", extra={"error": about_blocked([blockage])})
+                log.error("a partition is blocked", extra={"error": blocked_partitions_message([blockage])})
                 BLOCKED.labels(blockage.topic, str(blockage.partition)).set(1)
-        return about_blocked(blocked_now)
+        return blocked_partitions_message(blocked_now)
 
-    def _find_blocked(self, cluster: Cluster) -> list[Blocked]:
+    def _find_blocked(self, cluster: Cluster) -> list[BlockedPartition]:
         """Return the partitions in which a transaction has been open for `BLOCKED_S`, and remember the younger ones."""
         partition_ids: list[PartitionId] = []
         for topic, description in cluster.describe(self._topics, TIMEOUT_S).items():
@@ -132,7 +132,7 @@ class TransactionWatch:
         readable_ends = self._fetch_offsets(cluster, written_ends, IsolationLevel.READ_COMMITTED)
         now = time.monotonic()
         suspects = [
-            Blocked(self._kafka.namespace, *partition_id, readable_end)
+            BlockedPartition(self._kafka.namespace, *partition_id, readable_end)
             for partition_id, readable_end in readable_ends.items()
             if readable_end < written_ends[partition_id]
         ]
@@ -150,7 +150,7 @@ class TransactionWatch:
         unconfirmed = [suspect for suspect in suspects if suspect not in confirmed]
         return sorted(confirmed + self._old_by_timestamp(cluster, unconfirmed))
 
-    def _old_by_timestamp(self, cluster: Cluster, suspects: Sequence[Blocked]) -> list[Blocked]:
+    def _old_by_timestamp(self, cluster: Cluster, suspects: Sequence[BlockedPartition]) -> list[BlockedPartition]:
         """Return the suspects whose open transaction began over `BLOCKED_S` ago, by its first record's timestamp.
 
         So a single `quorum status` need not watch them for that long.
@@ -189,5 +189,5 @@ class TransactionWatch:
         offsets = {}
         for query, answer in answers.items():
             with suppress(KafkaException):
-                offsets[query.topic.removeprefix(self._kafka.namespace), query.partition] = listed_offset(answer)
+                offsets[query.topic.removeprefix(self._kafka.namespace), query.partition] = offset_in_answer(answer)
         return offsets

@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, ClusterMetadata, TopicDescription
 
 from quorum.schemas.errors import KafkaError, RecreatedError
 from quorum.schemas.topics import TOPICS, Topic
-from quorum.streams.transports.kafka.failover import ATTEMPT_S, STALE_S, persist
+from quorum.streams.transports.kafka.failover import ATTEMPT_S, STALE_S, retry_during_failover
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.transports.kafka.tokens import new_client
 
@@ -32,11 +32,11 @@ It is short, because it delays the restart of a failed role when no broker answe
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
 WATCH_EVERY_S = 2.0
-NO_TOPIC = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, ClientError._UNKNOWN_PARTITION)  # noqa: SLF001
+TOPIC_ABSENT_ERRORS = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, ClientError._UNKNOWN_PARTITION)  # noqa: SLF001
 """Errors by which a consumer or a producer reports a topic that does not exist."""
-HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
+TOPIC_NOT_AUTHORIZED = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
-ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
+TOPIC_ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
 _SHARED_ADMINS = WeakValueDictionary[Kafka, AdminClient]()
 _LOGIN_ERRORS: tuple[tuple[re.Pattern[str], str], ...] = (
     (
@@ -97,9 +97,9 @@ class Cluster:
     def ask[T](self, request: Callable[[float], T], timeout_s: float) -> T:
         """Return the answer to a request to `admin`, even if a broker fails. Raises KafkaException.
 
-        `request` takes a timeout in seconds, and must be safe to repeat. See `persist`.
+        `request` takes a timeout in seconds, and must be safe to repeat. See `retry_during_failover`.
         """
-        return persist(request, self._reconnect, timeout_s)
+        return retry_during_failover(request, self._reconnect, timeout_s)
 
     def verified[T](self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
         """Call `request` and return its answer.
@@ -143,8 +143,8 @@ class Cluster:
     def absent(self, topics: Iterable[str]) -> list[str]:
         """Return the cluster's names of those topics that do not exist; none if no broker answers."""
         request = partial(self.refused, [*map(self._kafka.name, topics)], ABSENT_TIMEOUT_S)
-        error_codes = self.verified(request, lambda codes: ABSENT not in codes.values())
-        return [name for name, code in error_codes.items() if code == ABSENT]
+        error_codes = self.verified(request, lambda codes: TOPIC_ABSENT not in codes.values())
+        return [name for name, code in error_codes.items() if code == TOPIC_ABSENT]
 
     def partitions(self) -> tuple[dict[str, int], int]:
         """Return the number of partitions of each topic, and the number of brokers."""
@@ -170,7 +170,7 @@ class Cluster:
         unlisted = {self._kafka.name(topic.name): topic for topic in TOPICS}
         unlisted = {name: topic for name, topic in unlisted.items() if name not in existing}
         error_codes = self.refused(unlisted) if unlisted else {}
-        return [topic for name, topic in unlisted.items() if error_codes.get(name) != HIDDEN]
+        return [topic for name, topic in unlisted.items() if error_codes.get(name) != TOPIC_NOT_AUTHORIZED]
 
     def confirm(self, change: str, answer: Future[Any], **message_by_error: str) -> bool:
         """Wait for the brokers' answer to a change, and return whether it was made. Raises KafkaError if it is refused.
@@ -241,7 +241,7 @@ class TopicWatch:
                 first_id = self.ids.setdefault(name, topic_id)
                 if topic_id != first_id:
                     raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook.md#lost-topic")
-            elif isinstance(error, KafkaException) and error.args[0].code() == ABSENT:
+            elif isinstance(error, KafkaException) and error.args[0].code() == TOPIC_ABSENT:
                 self.ids.setdefault(name, "")  # so that any later id counts as a change
 
     def close(self) -> None:
@@ -275,7 +275,7 @@ def _shared_admin(kafka: Kafka) -> AdminClient:
     return admin
 
 
-def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
+def missing_topics_message(kafka: Kafka, names: Iterable[str]) -> str:
     """Return the error message for missing topics. `names` include the namespace."""
     return (
         f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; if it was lost and you have a lake, stop all"

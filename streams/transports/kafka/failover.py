@@ -34,7 +34,7 @@ _UNKNOWN_TOPIC_ERRORS = frozenset({"UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC", "_
 """Errors for a topic that does not exist, or that one broker has not heard of yet."""
 
 
-def listed_offset(answer: Future[ListOffsetsResultInfo]) -> int:
+def offset_in_answer(answer: Future[ListOffsetsResultInfo]) -> int:
     """Return the offset in an answer to `list_offsets`. Raises KafkaException.
 
     If one leader is silent, librdkafka drops the error and reports the offset -1001, which looks like an emptied topic.
@@ -45,7 +45,7 @@ def listed_offset(answer: Future[ListOffsetsResultInfo]) -> int:
     return offset
 
 
-def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
+def raise_on_partition_error(answers: list[TopicPartition]) -> list[TopicPartition]:
     """Return per-partition results unchanged, or raise KafkaException if any of them carries an error.
 
     Unchecked, a failed partition would look like one without an offset.
@@ -56,7 +56,7 @@ def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
     return answers
 
 
-def persist[T](
+def retry_during_failover[T](
     request: Callable[[float], T], refresh_leaders: Callable[[float], int], timeout_s: float, *retried_errors: str
 ) -> T:
     """Call `request`, retrying while another broker takes over, and return its result. It must be safe to repeat.

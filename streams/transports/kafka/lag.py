@@ -16,11 +16,11 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
-from quorum.streams.transports.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic
-from quorum.streams.transports.kafka.failover import listed_offset
-from quorum.streams.transports.kafka.permissions import Right, denied
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster, missing_topics_message
+from quorum.streams.transports.kafka.failover import offset_in_answer
+from quorum.streams.transports.kafka.permissions import Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import FOLLOWED, PARTITIONS_OF, PartitionId
+from quorum.streams.transports.kafka.wire import GROWABLE_TOPICS, PARTITIONS_OF, PartitionId
 
 TIMEOUT_S = 10.0
 EVERY_S = 5.0
@@ -37,7 +37,7 @@ def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = T
     partition_counts = {topic: PARTITIONS_OF[topic] for topic in topics}
 
     # Only the cluster knows how many partitions an operator has added. Other topics never use added ones.
-    growable_topics = [topic for topic in partition_counts if topic in FOLLOWED]
+    growable_topics = [topic for topic in partition_counts if topic in GROWABLE_TOPICS]
     if growable_topics:
         cluster = Cluster(kafka)
 
@@ -73,7 +73,7 @@ def bounds_of(
     def fetch_offsets(spec: OffsetSpec, wait_s: float) -> dict[TopicPartition, int]:
         specs = dict.fromkeys(queries.values(), spec)
         answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=wait_s)
-        return {query: listed_offset(answer) for query, answer in answers.items()}
+        return {query: offset_in_answer(answer) for query, answer in answers.items()}
 
     def fetch_bounds(wait_s: float) -> dict[PartitionId, tuple[int, int]]:
         starts = fetch_offsets(OffsetSpec.earliest(), wait_s)  # type: ignore[no-untyped-call]
@@ -94,10 +94,10 @@ def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: Kaf
     """Return why a request for the offsets of `topics` failed: a missing right or topic, the login, or no answer."""
     address = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
     error_codes = cluster.refused(topics)
-    if missing_rights := [Right.to_read(name) for name, code in error_codes.items() if code == HIDDEN]:
-        return denied(kafka, missing_rights)
-    if absent_topics := [name for name, code in error_codes.items() if code == ABSENT]:
-        return no_topic(kafka, absent_topics)
+    if missing_rights := [Right.to_read(name) for name, code in error_codes.items() if code == TOPIC_NOT_AUTHORIZED]:
+        return missing_rights_message(kafka, missing_rights)
+    if absent_topics := [name for name, code in error_codes.items() if code == TOPIC_ABSENT]:
+        return missing_topics_message(kafka, absent_topics)
     return cluster.refusal() or (
         f"Kafka at {address} does not answer ({error.args[0].str()}); check that the broker runs, and that "
         "QUORUM_KAFKA_SECURITY matches"

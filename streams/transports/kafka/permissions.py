@@ -14,7 +14,7 @@ from confluent_kafka.admin import AclOperation, ResourceType
 from quorum.schemas.errors import KafkaError, LogError
 from quorum.schemas.topics import READERS, TOPICS, Role
 from quorum.streams.supervisor.restart_loop import why_failed
-from quorum.streams.transports.kafka.cluster import Cluster, no_topic
+from quorum.streams.transports.kafka.cluster import Cluster, missing_topics_message
 from quorum.streams.transports.kafka.settings import Kafka
 
 ROLES: tuple[Role, ...] = get_args(Role)
@@ -128,7 +128,7 @@ def operation_name(operation: AclOperation) -> str:
     return operation.name.title().replace("_", "")
 
 
-def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
+def missing_rights_message(kafka: Kafka, rights: Iterable[Right]) -> str:
     """Return an error message that names missing Kafka permissions and the command that grants them.
 
     The names in `rights` include the namespace.
@@ -154,13 +154,15 @@ def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
     """
     reason = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
     if role in ROLES and re.search("group_?authorization_?failed", reason, re.IGNORECASE):
-        return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])
+        return missing_rights_message(
+            kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]]
+        )
 
     # A lost topic causes many different errors, so the brokers are asked after any error of Kafka or of the log.
     if isinstance(error, KafkaException | LogError):
         with suppress(KafkaError):  # invalid settings, which `reason` reports
             if absent_topics := Cluster(kafka).absent(topic.name for topic in TOPICS):
-                about_topics = no_topic(kafka, absent_topics)
+                about_topics = missing_topics_message(kafka, absent_topics)
                 if about_topics not in reason:
                     return f"{about_topics} (the failure: {reason})"
     return reason

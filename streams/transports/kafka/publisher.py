@@ -15,11 +15,11 @@ from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF, topic_for
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.transports.kafka.cluster import NO_TOPIC, no_topic
-from quorum.streams.transports.kafka.permissions import Right, denied
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT_ERRORS, missing_topics_message
+from quorum.streams.transports.kafka.permissions import Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import BY_BOOK, PARTITIONS_OF, SPREAD
+from quorum.streams.transports.kafka.wire import BY_BOOK, PARTITIONS_OF, SPREAD_TOPICS
 
 CONFIRM_S = 30.0
 _NOT_AUTHORIZED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
@@ -50,7 +50,7 @@ def produce(
 
 def _partition_for(event: Event, topic: str) -> int:
     """Return an event's partition of `topic`. Where order matters, it stays the same when partitions are added."""
-    if topic in SPREAD:
+    if topic in SPREAD_TOPICS:
         return ANY_PARTITION
     if event.book and topic in BY_BOOK:
         return partition_of(event.book)
@@ -138,9 +138,9 @@ class KafkaPublisher:
         if failure is None:
             return
         if isinstance(failure, Code) and failure.code() in _NOT_AUTHORIZED and self._undelivered:
-            raise KafkaError(denied(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
-        if isinstance(failure, Code) and failure.code() in NO_TOPIC and self._undelivered:
-            raise KafkaError(no_topic(self._kafka, [str(self._undelivered.topic())]))
+            raise KafkaError(missing_rights_message(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
+        if isinstance(failure, Code) and failure.code() in TOPIC_ABSENT_ERRORS and self._undelivered:
+            raise KafkaError(missing_topics_message(self._kafka, [str(self._undelivered.topic())]))
         raise KafkaError(f"the broker did not accept some events: {failure}")
 
     @contextmanager
@@ -153,7 +153,7 @@ class KafkaPublisher:
             cause = error if isinstance(error, KafkaException) else error.__cause__
             if not isinstance(cause, KafkaException) or cause.args[0].code() not in _NOT_AUTHORIZED:
                 raise
-            raise KafkaError(denied(self._kafka, [Right.to_write(self._last_topic)])) from None
+            raise KafkaError(missing_rights_message(self._kafka, [Right.to_write(self._last_topic)])) from None
 
     def confirm(self) -> None:
         """Wait until all events have been delivered. Raises KafkaError if one is not."""

@@ -15,12 +15,12 @@ from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.transports.kafka.cluster import TopicWatch, wait_until
-from quorum.streams.transports.kafka.failover import persist, without_errors
+from quorum.streams.transports.kafka.failover import raise_on_partition_error, retry_during_failover
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.records import entries_of, heads_of, position_of, read_trusted
+from quorum.streams.transports.kafka.records import checkpoint_of, heads_of, journal_records_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import FOLLOWED, PartitionId, SequencerCheckpoint, is_filler
+from quorum.streams.transports.kafka.wire import GROWABLE_TOPICS, PartitionId, SequencerCheckpoint, is_filler
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
@@ -39,7 +39,7 @@ MAX_RECORDS = 500
 log = getLogger("quorum.reading")
 
 
-def blocked(topic: str, partition: int, offset: int) -> str:
+def no_records_message(topic: str, partition: int, offset: int) -> str:
     """Return the error message for a partition that has records after `offset` but delivers none."""
     advice = "check the broker and, if it works, see docs/runbook.md#lost-topic"
     return f"no records from {topic}/{partition} after offset {offset}; {advice}"
@@ -133,7 +133,7 @@ class Reader:
         return [
             topic
             for topic, partition_count in self.watch.partitions.items()
-            if topic in FOLLOWED and partition_count and (topic, partition_count - 1) not in self.offsets
+            if topic in GROWABLE_TOPICS and partition_count and (topic, partition_count - 1) not in self.offsets
         ]
 
     def _check_for_topic_changes(self) -> None:
@@ -175,7 +175,7 @@ class Reader:
             elif time.monotonic() > give_up_at:
                 bounds_of(self._kafka, starts)  # raises if the broker is at fault
                 for (topic, partition), offset in unfinished_offsets.items():
-                    log.warning(blocked(self._kafka.name(topic), partition, offset))
+                    log.warning(no_records_message(self._kafka.name(topic), partition, offset))
                 return
 
     def topic_of(self, message: Message) -> str:
@@ -196,14 +196,16 @@ class Reader:
         if not queries:
             return {}
         answers = self._request_with_failover(
-            lambda wait_s: without_errors(self.client.offsets_for_times(queries, wait_s))
+            lambda wait_s: raise_on_partition_error(self.client.offsets_for_times(queries, wait_s))
         )
         return {self._partition_id(answer): answer.offset for answer in answers if answer.offset >= 0}
 
     def committed(self, partition_ids: Iterable[PartitionId]) -> dict[PartitionId, TopicPartition]:
         """Return the consumer group's committed offsets in these partitions, with metadata. Raises KafkaException."""
         queries = self._to_topic_partitions(dict.fromkeys(partition_ids, OFFSET_INVALID))
-        answers = self._request_with_failover(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
+        answers = self._request_with_failover(
+            lambda wait_s: raise_on_partition_error(self.client.committed(queries, wait_s))
+        )
         return {self._partition_id(answer): answer for answer in answers}
 
     def _partition_id(self, topic_partition: TopicPartition) -> PartitionId:
@@ -215,7 +217,7 @@ class Reader:
         def refresh_and_count_brokers(wait_s: float) -> int:
             return len(self.client.list_topics(timeout=wait_s).brokers)
 
-        return persist(request, refresh_and_count_brokers, TIMEOUT_S, _NEW_TOPIC_ERROR)
+        return retry_during_failover(request, refresh_and_count_brokers, TIMEOUT_S, _NEW_TOPIC_ERROR)
 
     def _to_topic_partitions(self, offsets: Mapping[PartitionId, int]) -> list[TopicPartition]:
         return [
@@ -269,7 +271,7 @@ def read_back(
             is_stuck = not records and not reader.at_end and reader.offsets[partition_id] == next_offset
             if is_stuck:
                 bounds_of(kafka, [partition_id])  # raises if the broker is at fault
-                raise BlockedError(blocked(kafka.name(topic), partition, next_offset))
+                raise BlockedError(no_records_message(kafka.name(topic), partition, next_offset))
             next_offset = reader.offsets[partition_id]
 
             # A new leader shows an early end until its replicas have caught up, and a replaced one until it steps
@@ -292,7 +294,7 @@ def read_events[E: Event](kafka: Kafka, topic: str, partition: int, event_type: 
 def read_journal(kafka: Kafka, book: str, start: int = 0) -> Iterator[list[Event]]:
     """Yield a book's journal records, one Kafka message's at a time, from an offset to the journal's current end."""
     for message in read_back(kafka, JOURNAL, partition_of(book), start):
-        yield [record for record in entries_of(message) if record.book == book]
+        yield [record for record in journal_records_of(message) if record.book == book]
 
 
 def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
@@ -328,14 +330,14 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
 
 def newest_position(kafka: Kafka, partition: int) -> SequencerCheckpoint:
     """Return the sequencer's newest checkpoint in a partition of the journal; an empty one if there is none."""
-    _offset, checkpoint = newest_record(kafka, partition)
+    _offset, checkpoint = newest_checkpoint_with_offset(kafka, partition)
     return checkpoint
 
 
-def newest_record(kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
+def newest_checkpoint_with_offset(kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
     """Return the offset of the newest message that a sequencer wrote to a journal partition, and its checkpoint."""
     for message in backwards(kafka, JOURNAL, partition):
-        if checkpoint := position_of(message):
+        if checkpoint := checkpoint_of(message):
             return cast("int", message.offset()), checkpoint
     return 0, SequencerCheckpoint()
 
@@ -367,17 +369,17 @@ def start_of_book(kafka: Kafka, book: str) -> int:
 
 def _first_checkpoint_from(kafka: Kafka, partition: int, offset: int) -> SequencerCheckpoint | None:
     """Return the sequencer's first checkpoint at or after an offset of a journal partition; None if there is none."""
-    checkpoints = map(position_of, read_back(kafka, JOURNAL, partition, offset))
+    checkpoints = map(checkpoint_of, read_back(kafka, JOURNAL, partition, offset))
     return next(filter(None, checkpoints), None)
 
 
 def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:
     """Yield the committed records, newest first."""
-    for block in islice(newest_first(kafka, topic, partition), max_blocks):
+    for block in islice(read_blocks_backwards(kafka, topic, partition), max_blocks):
         yield from reversed(block)
 
 
-def newest_first(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Message]]:
+def read_blocks_backwards(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Message]]:
     """Yield a partition's committed records in blocks, newest block first. Records within a block are in order.
 
     The blocks grow, because most callers need only the newest few records.

@@ -19,7 +19,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import Headers
 from quorum.streams.supervisor.monitoring.logs import Repeats
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint, read_frame
-from quorum.streams.transports.raw_records import EntryHead, read_head
+from quorum.streams.transports.raw_records import RecordHead, read_head
 
 LOST_HEADERS: Headers = [("unreadable-headers", None)]
 """Takes the place of a record's headers if one of their names is not UTF-8, because no client returns them then."""
@@ -89,7 +89,7 @@ def _decode_any_serializer(value: bytes) -> Event:
         return decode(value)
 
 
-class JournalRecord(NamedTuple):
+class JournalFrame(NamedTuple):
     """A Kafka message of the journal's topic, read by confluent-kafka or by Faust. It has many journal records."""
 
     partition: int
@@ -98,7 +98,7 @@ class JournalRecord(NamedTuple):
     headers: Sequence[tuple[str, Any]]
 
     @classmethod
-    def of(cls, message: Message) -> JournalRecord:
+    def of(cls, message: Message) -> JournalFrame:
         """Return the frame in a message of confluent-kafka."""
         headers = headers_in([message])[0] or ()
         return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
@@ -112,8 +112,8 @@ class JournalRecord(NamedTuple):
         return records
 
     def heads(
-        self, decode_head: Callable[[bytes], EntryHead] = read_head
-    ) -> tuple[SequencerCheckpoint, list[EntryHead]] | None:
+        self, decode_head: Callable[[bytes], RecordHead] = read_head
+    ) -> tuple[SequencerCheckpoint, list[RecordHead]] | None:
         """Return the frame's checkpoint, and the type, id, book, `seq` and time of each of its journal records.
 
         This works whichever version of Quorum wrote the records. Return None if no sequencer wrote the frame.
@@ -121,9 +121,9 @@ class JournalRecord(NamedTuple):
         return read_frame(self.partition, self.value, self.headers, decode_head)
 
 
-def entries_of(message: Message) -> list[Event]:
+def journal_records_of(message: Message) -> list[Event]:
     """Return the journal records in a message of the journal's topic. Log and skip one that no sequencer wrote."""
-    records = JournalRecord.of(message).entries()
+    records = JournalFrame.of(message).entries()
     if records is None:
         report_skipped(message, "a record that is not a journal record")
     return records or []
@@ -132,26 +132,26 @@ def entries_of(message: Message) -> list[Event]:
 def events_of(message: Message, topic: str) -> list[Event]:
     """Return the events in a Kafka message of any topic; none if it is unreadable."""
     if topic == JOURNAL:
-        return entries_of(message)
+        return journal_records_of(message)
     event = read_trusted(message, Event)
     return [event] if event else []
 
 
-def heads_of(message: Message) -> list[EntryHead]:
+def heads_of(message: Message) -> list[RecordHead]:
     """Return the type, id, book, `seq` and time of each journal record in a message; none if no sequencer wrote it."""
-    decoded = JournalRecord.of(message).heads()
+    decoded = JournalFrame.of(message).heads()
     if decoded is None:
         return []
     _checkpoint, heads = decoded
     return heads
 
 
-def position_of(message: Message) -> SequencerCheckpoint | None:
+def checkpoint_of(message: Message) -> SequencerCheckpoint | None:
     """Return the sequencer's checkpoint from a message of the journal's topic.
 
     If no sequencer wrote the message, log it and return None.
     """
-    decoded = JournalRecord.of(message).heads()
+    decoded = JournalFrame.of(message).heads()
     if decoded is None:
         report_skipped(message, "a record that is not a journal record")
         return None

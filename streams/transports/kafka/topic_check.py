@@ -17,11 +17,17 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
-from quorum.streams.transports.kafka.cluster import ABSENT, DESCRIBE_TIMEOUT_S, HIDDEN, Cluster
+from quorum.streams.transports.kafka.cluster import DESCRIBE_TIMEOUT_S, TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.permissions import TOPIC, Right, denied
+from quorum.streams.transports.kafka.permissions import TOPIC, Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.topic_rules import REPLICAS, Unsafe, explained, too_few_replicas, unsafe_settings
+from quorum.streams.transports.kafka.topic_rules import (
+    REPLICAS,
+    UnsafeSetting,
+    explain_unsafe_settings,
+    too_few_replicas,
+    unsafe_settings,
+)
 from quorum.streams.transports.kafka.wire import partitions_of
 
 EVERY_S = 30.0
@@ -32,13 +38,13 @@ log = getLogger("quorum.topics")
 class TopicFindings(NamedTuple):
     """The result of checking the settings of the topics that this user can see."""
 
-    unsafe: Sequence[Unsafe] = ()
+    unsafe: Sequence[UnsafeSetting] = ()
     unchecked: str = ""
     """Why some settings could not be read; empty if all were."""
 
     def lines(self) -> list[str]:
         """Return a sentence for each problem, with its remedy."""
-        return [*map("; ".join, explained(self.unsafe)), *filter(None, [self.unchecked])]
+        return [*map("; ".join, explain_unsafe_settings(self.unsafe)), *filter(None, [self.unchecked])]
 
     def refuse(self, what: str) -> None:
         """Raise KafkaError if a topic setting can lose records. `what` names what cannot start, such as "workers"."""
@@ -63,7 +69,7 @@ def check_topics(kafka: Kafka) -> TopicFindings:
     topics = {kafka.name(topic.name): topic for topic in TOPICS}
     existing_names = [name for name in topics if name in metadata.topics]
 
-    unsafe: list[Unsafe] = []
+    unsafe: list[UnsafeSetting] = []
     missing_rights = []
     failure = ""
     for resource, answer in _describe_settings(cluster, existing_names).items():
@@ -78,15 +84,15 @@ def check_topics(kafka: Kafka) -> TopicFindings:
         try:
             settings = answer.result()
         except KafkaException as error:
-            if error.args[0].code() == HIDDEN:
+            if error.args[0].code() == TOPIC_NOT_AUTHORIZED:
                 missing_rights.append(Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS))
-            elif error.args[0].code() != ABSENT:
+            elif error.args[0].code() != TOPIC_ABSENT:
                 failure = f"Kafka at {kafka.bootstrap} does not describe {name} ({error.args[0].str()})"
             continue
         values = {key: setting.value for key, setting in settings.items() if setting.value is not None}
         unsafe += unsafe_settings(kafka, topics[name], replica_count, values)
 
-    why_unchecked = denied(kafka, missing_rights) if missing_rights else failure
+    why_unchecked = missing_rights_message(kafka, missing_rights) if missing_rights else failure
     if not why_unchecked:
         return TopicFindings(unsafe)
     return TopicFindings(unsafe, f"topic settings are not checked, so records could be lost unnoticed: {why_unchecked}")

@@ -46,7 +46,7 @@ class PlannedTopic(msgspec.Struct, frozen=True):
     config: dict[str, str]
 
 
-class Unsafe(NamedTuple):
+class UnsafeSetting(NamedTuple):
     """A setting that can lose a topic's records. `topic` is the name on the cluster."""
 
     topic: str
@@ -107,7 +107,7 @@ def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[TopicRule]:
         yield _at_least("max.message.bytes", MIN_MESSAGE_BYTES, "refuses the largest events")
 
 
-def planned(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
+def plan_topic(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
     """Return the name, partitions, replicas and settings with which to create a topic.
 
     Even settings that equal Kafka's defaults are included, because the brokers may have other defaults.
@@ -121,9 +121,9 @@ def planned(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
     return PlannedTopic(kafka.name(topic.name), topic.partitions, replicas, dict(sorted(config.items())))
 
 
-def all_planned(kafka: Kafka) -> list[PlannedTopic]:
+def plan_all_topics(kafka: Kafka) -> list[PlannedTopic]:
     """Return all topics of a namespace, for an administrator to create."""
-    return [planned(kafka, topic, kafka.replicas or REPLICAS) for topic in TOPICS]
+    return [plan_topic(kafka, topic, kafka.replicas or REPLICAS) for topic in TOPICS]
 
 
 def creation_commands(topics: Iterable[PlannedTopic]) -> Iterator[str]:
@@ -135,7 +135,7 @@ def creation_commands(topics: Iterable[PlannedTopic]) -> Iterator[str]:
         yield f"kafka-topics.sh $CLUSTER --create --if-not-exists --topic {quote(topic.name)} {sizes} {config}"
 
 
-def unsafe_settings(kafka: Kafka, topic: Topic, replicas: int, config: Mapping[str, str]) -> Iterator[Unsafe]:
+def unsafe_settings(kafka: Kafka, topic: Topic, replicas: int, config: Mapping[str, str]) -> Iterator[UnsafeSetting]:
     """Yield each setting in `config` that can lose a topic's records, be it set on the topic or a broker's default."""
     # Retention has no effect on a topic that is only compacted, nor the compaction lag on one that never is.
     ignored_by_policy = {"compact": ("retention.ms", "retention.bytes"), "delete": ("min.compaction.lag.ms",)}
@@ -143,20 +143,20 @@ def unsafe_settings(kafka: Kafka, topic: Topic, replicas: int, config: Mapping[s
 
     for setting, wanted, is_safe, harm in (*_rules(kafka, topic, replicas), *_TIMESTAMP_LIMITS):
         if setting in config and setting not in ignored and not is_safe(config[setting]):
-            yield Unsafe(kafka.name(topic.name), setting, config[setting], str(wanted), harm)
+            yield UnsafeSetting(kafka.name(topic.name), setting, config[setting], str(wanted), harm)
 
 
-def too_few_replicas(topic: str, actual: int, wanted: int) -> Unsafe:
+def too_few_replicas(topic: str, actual: int, wanted: int) -> UnsafeSetting:
     """Return the finding for a topic with fewer replicas than it should have."""
-    return Unsafe(topic, "replicas", str(actual), str(wanted), "survives the loss of fewer brokers than planned")
+    return UnsafeSetting(topic, "replicas", str(actual), str(wanted), "survives the loss of fewer brokers than planned")
 
 
-def explained(findings: Iterable[Unsafe]) -> Iterator[tuple[str, str]]:
+def explain_unsafe_settings(findings: Iterable[UnsafeSetting]) -> Iterator[tuple[str, str]]:
     """Yield, for each unsafe topic setting, a sentence on what is wrong and one on how to correct it.
 
     Topics with the same fault share their sentences.
     """
-    topics_by_fault: dict[Unsafe, list[str]] = defaultdict(list)
+    topics_by_fault: dict[UnsafeSetting, list[str]] = defaultdict(list)
     for finding in findings:
         topics_by_fault[finding._replace(topic="")].append(finding.topic)
 

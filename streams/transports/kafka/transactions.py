@@ -9,7 +9,7 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AclOperation
 
 from quorum.schemas.errors import KafkaError
-from quorum.streams.transports.kafka.permissions import TRANSACTION, Right, denied
+from quorum.streams.transports.kafka.permissions import TRANSACTION, Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.tokens import new_client
 
@@ -32,7 +32,7 @@ def open_transactions(kafka: Kafka, name: str, **settings: Any) -> Producer:  # 
         producer.init_transactions(TIMEOUT_S)
     except KafkaException as error:
         if error.args[0].code() == Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-            raise KafkaError(denied(kafka, [Right(TRANSACTION, full_id, AclOperation.WRITE)])) from None
+            raise KafkaError(missing_rights_message(kafka, [Right(TRANSACTION, full_id, AclOperation.WRITE)])) from None
         raise
     return producer
 

@@ -29,9 +29,9 @@ BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and top
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
 """The number of partitions with which each topic is created."""
-SPREAD = frozenset(topic.name for topic in TOPICS if topic.is_spread)
+SPREAD_TOPICS = frozenset(topic.name for topic in TOPICS if topic.is_spread)
 """Topics whose events are spread by key over however many partitions the topic has."""
-FOLLOWED = SPREAD | {topic.name for topic in TOPICS if topic.is_input}
+GROWABLE_TOPICS = SPREAD_TOPICS | {topic.name for topic in TOPICS if topic.is_input}
 """Topics to which an operator may have added partitions with records. Only the cluster knows how many they have."""
 PartitionId = tuple[str, int]
 """A topic, without the namespace, and a partition."""
@@ -70,7 +70,7 @@ class SequencerCheckpoint(msgspec.Struct, frozen=True):
 def partitions_of(topics: Iterable[str]) -> list[PartitionId]:
     """Return a (topic, partition) pair for each partition that these topics are created with.
 
-    Topics in `FOLLOWED`, such as the inputs, may have gained partitions since. Use `current_partitions` to read those.
+    Topics in `GROWABLE_TOPICS`, such as the inputs, may have gained more. `current_partitions` returns those too.
     """
     return [(topic, partition) for topic in topics for partition in range(PARTITIONS_OF[topic])]
 

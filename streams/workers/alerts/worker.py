@@ -20,7 +20,7 @@ from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka import topic_check
-from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch, about_blocked
+from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch, blocked_partitions_message
 from quorum.streams.transports.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of, why_unreachable
 from quorum.streams.transports.kafka.membership import Membership
@@ -29,7 +29,7 @@ from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import Reader, read_back
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.topic_rules import explained
+from quorum.streams.transports.kafka.topic_rules import explain_unsafe_settings
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
 from quorum.streams.workers.alerts.alerting import (
@@ -104,7 +104,7 @@ class Alerter(Alerting):
             self._next_topic_check_s = time.monotonic() + topic_check.EVERY_S
         yield from self._topic_problems
         for topic, blocked in groupby(self._transactions.blocked(), attrgetter("topic")):
-            yield OpenProblem(f"blocked/{topic}", "partition", "critical", about_blocked([*blocked]))
+            yield OpenProblem(f"blocked/{topic}", "partition", "critical", blocked_partitions_message([*blocked]))
 
     def _start_offsets(self, reader: Reader, saved_offsets: dict[str, int]) -> dict[tuple[str, int], int]:
         """Return the offset from which to read each partition, and set `_offsets` to where new events begin.
@@ -222,7 +222,9 @@ def topic_problems(kafka: Kafka, open_incidents: Mapping[str, NoticeQueued]) -> 
         return reported_problems
 
     # The correcting command is left out, because it would not survive the defusing of links.
-    texts = [f"{fault}; `quorum status` shows how to correct it" for fault, _ in explained(unsafe_settings)]
+    texts = [
+        f"{fault}; `quorum status` shows how to correct it" for fault, _ in explain_unsafe_settings(unsafe_settings)
+    ]
 
     # Incidents are named by their text, so that an open one does not hide the same fault in one more topic.
     problems = [OpenProblem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 
 MAX_JOINED = 100
 """Batch size, in journal records of one book, at which the desk stops joining Kafka records. More is no faster."""
@@ -16,7 +16,7 @@ _PRICES_AND_CLOCK = frozenset((*MARKET_EVENTS, ClockTicked))
 class RecordBatch(NamedTuple):
     """Consecutive Kafka records of the journal, which the desk processes at once."""
 
-    first: JournalRecord
+    first: JournalFrame
     """The first of the Kafka records."""
     last_offset: int
     by_book: dict[str, list[Event]]
@@ -25,7 +25,7 @@ class RecordBatch(NamedTuple):
     """Whether the batch is a single Kafka record that no sequencer wrote."""
 
 
-def join_into_batches(kafka_records: Iterable[JournalRecord]) -> Iterator[RecordBatch]:
+def join_into_batches(kafka_records: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
     """Yield the Kafka records of the journal in batches.
 
     Records are joined if they continue the same books with nothing but prices and clock events. Any other record is a

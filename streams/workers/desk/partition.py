@@ -16,7 +16,7 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_standing, show_value
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.desk.batches import RecordBatch
@@ -79,7 +79,7 @@ class DeskPartition:
 
     # Before a book is fed
 
-    def send_to_dead_letters(self, foreign: JournalRecord) -> None:
+    def send_to_dead_letters(self, foreign: JournalFrame) -> None:
         """Send a Kafka record that no sequencer wrote to the dead letters.
 
         Skipping it cannot hide a lost journal record, because those of a book are numbered.

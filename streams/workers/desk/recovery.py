@@ -18,7 +18,7 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.transports.kafka.reading import read_back, read_events
-from quorum.streams.transports.kafka.records import entries_of
+from quorum.streams.transports.kafka.records import journal_records_of
 from quorum.streams.workers.desk.batches import group_by_book
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.partition import DeskPartition
@@ -73,7 +73,7 @@ def replay_journal(
         offset = cast("int", message.offset())
         if not replaying or (offset >= end_offset and not muted):
             break
-        records = (record for record in entries_of(message) if record.book in replaying)
+        records = (record for record in journal_records_of(message) if record.book in replaying)
         _replay_records(partition, records, offset, muted)
         message_count += 1
 

@@ -111,7 +111,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     """
     results: dict[str, SentimentMeasured] = {}
     for _, partition in current_partitions(kafka, [TOPIC]):
-        for block in reading.newest_first(kafka, TOPIC, partition):
+        for block in reading.read_blocks_backwards(kafka, TOPIC, partition):
             events = list(filter(None, (read_trusted(message, SentimentMeasured) for message in block)))
             results |= {event.id: event for event in events if event.lexicon == NAME}
             if events and events[0].occurred_at < occurred_at:

@@ -38,7 +38,7 @@ from quorum.streams.transports.kafka.reading import (
     read_events,
     read_journal,
 )
-from quorum.streams.transports.kafka.records import entries_of, heads_of, read_trusted, report_skipped
+from quorum.streams.transports.kafka.records import heads_of, journal_records_of, read_trusted, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.workers.desk.book_runner import BookRunner
@@ -493,7 +493,7 @@ class PaperExecutor(WorkerService):
 def _events_in(topic: str, message: Message) -> list[Event]:
     """Return the events in a record; none if it belongs elsewhere."""
     if topic == JOURNAL:
-        return entries_of(message)
+        return journal_records_of(message)
     event = read_trusted(message, Event)
     if event is None:
         return []

@@ -14,7 +14,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.pace import BEHIND_NS
-from quorum.streams.transports.raw_records import EntryHead
+from quorum.streams.transports.raw_records import RecordHead
 from quorum.streams.workers.sequencer.intake import identity_of
 
 _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
@@ -34,7 +34,7 @@ class JournalNumbering:
         self._commanded: dict[str, int] = {}
         """Position of each book's last command."""
 
-    def recall(self, head: EntryHead) -> tuple[str, int]:
+    def recall(self, head: RecordHead) -> tuple[str, int]:
         """Note the time of a record that is already in the journal, and return its identity and its checksum."""
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
         return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id), head.checksum

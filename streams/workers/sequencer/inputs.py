@@ -21,7 +21,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
-from quorum.streams.transports.kafka.reading import Reader, blocked
+from quorum.streams.transports.kafka.reading import Reader, no_records_message
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.raw_records import RawRecord
@@ -239,7 +239,7 @@ class InputPartitions:
         for source in self._incomplete:
             if not source.is_paused:
                 source.blocked_at = source.read
-                log.error(blocked(source.at.topic, source.at.partition, source.read))
+                log.error(no_records_message(source.at.topic, source.at.partition, source.read))
         self._update_incomplete()
 
     def _is_late(self) -> bool:

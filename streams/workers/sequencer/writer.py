@@ -32,11 +32,11 @@ from quorum.streams.transports.kafka.reading import (
     offset_at,
     read_back,
 )
-from quorum.streams.transports.kafka.records import JournalRecord, position_of, read_trusted
+from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
-from quorum.streams.transports.raw_records import read_recalled
+from quorum.streams.transports.raw_records import read_head_with_checksum
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.workers.sequencer.landmarks import Landmarks, advanced, pinned
@@ -216,8 +216,8 @@ class Journal(JournalNumbering):
 
         self._resumed_at = 0
         recalled: list[tuple[str, int]] = []
-        for raw in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
-            if frame := raw.heads(read_recalled):  # None if no sequencer wrote it
+        for raw in map(JournalFrame.of, backwards(self._kafka, JOURNAL, self._partition)):
+            if frame := raw.heads(read_head_with_checksum):  # None if no sequencer wrote it
                 checkpoint, heads = frame
                 recalled += map(self.recall, heads)
                 if not self._resumed_at:
@@ -269,7 +269,7 @@ class Journal(JournalNumbering):
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
 
         in_between = read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, known_end=offset)
-        if any(map(position_of, in_between)):
+        if any(map(checkpoint_of, in_between)):
             raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
         self._resumed_at = None
 

@@ -12,7 +12,7 @@ from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.desk.book_runner import BookRunner
@@ -72,6 +72,6 @@ def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartitio
     publisher = KafkaPublisher(kafka)
     desk = DeskPartition(kafka, PARTITION, [book], publisher)
     for message in read_back(kafka, JOURNAL, PARTITION, start):
-        decide_on(desk, [JournalRecord.of(message)])
+        decide_on(desk, [JournalFrame.of(message)])
     publisher.confirm()
     return desk

@@ -37,7 +37,7 @@ from quorum.schemas.wire import key_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import newest_first, newest_position, read_back
+from quorum.streams.transports.kafka.reading import newest_position, read_back, read_blocks_backwards
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from tests.support.patience import PATIENCE_S, is_reached
 from tests.support.pinned import pinned
@@ -314,7 +314,7 @@ class Session:
         newest = {
             place: block[-1].offset() or 0
             for place, (_, end) in bounds_of(self.kafka, places, PATIENCE_S).items()
-            if end and (block := next(filter(None, newest_first(self.kafka, *place)), None))
+            if end and (block := next(filter(None, read_blocks_backwards(self.kafka, *place)), None))
         }
 
         def has_read() -> bool:

@@ -10,7 +10,7 @@ from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, read_back
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.sequencer.registry import Registry
@@ -58,7 +58,7 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
         with Reader(kafka, {(JOURNAL, partition): desk.next_offset or 0}, reset="earliest") as reader:
             while not stopping.is_set():
                 for message in reader.poll(0.05):
-                    decide_on(desk, [JournalRecord.of(message)])
+                    decide_on(desk, [JournalFrame.of(message)])
 
     thread = threading.Thread(target=decide)
     thread.start()
@@ -73,5 +73,5 @@ def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
     desk = DeskPartition(kafka, PARTITION, [BOOK], KafkaPublisher(kafka))
     for message in read_back(kafka, JOURNAL, PARTITION, 0):
-        decide_on(desk, [JournalRecord.of(message)])
+        decide_on(desk, [JournalFrame.of(message)])
     return desk

@@ -25,7 +25,7 @@ from quorum.schemas.topics import EXTERNAL_TARGETS, FILLS, TOPIC_OF
 from quorum.streams.ops.changes import change_request
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
-from quorum.streams.transports.raw_records import local_record, read_recalled
+from quorum.streams.transports.raw_records import local_record, read_head_with_checksum
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer import refused_fills
 from quorum.streams.workers.sequencer.entries import JournalNumbering
@@ -180,7 +180,9 @@ class Session:
         self._host = BookRunner(BOOK.name)
         assert self._host.restore(saved)
         self._intake = Intake([BOOK])
-        self._intake.remember(dict(self._numbering.recall(read_recalled(encode(each))) for each in self._journal))
+        self._intake.remember(
+            dict(self._numbering.recall(read_head_with_checksum(encode(each))) for each in self._journal)
+        )
 
     def _step(self, inputs, *, is_silent=False):
         self.now += STEP_S * NS_PER_S

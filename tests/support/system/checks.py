@@ -52,7 +52,7 @@ from quorum.schemas.topics import (
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.runtime import live
 from quorum.streams.transports.kafka import wire
-from quorum.streams.transports.kafka.records import entries_of, position_of, read_trusted
+from quorum.streams.transports.kafka.records import checkpoint_of, journal_records_of, read_trusted
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import MatchingEngine
@@ -99,7 +99,7 @@ class Topics:
         for partition, start in self._read.items():
             self._read[partition] = end = partition.end()
             for message in partition.read(start, end) if end > start else ():
-                events = entries_of(message) if partition.topic == JOURNAL else [read_trusted(message, Event)]
+                events = journal_records_of(message) if partition.topic == JOURNAL else [read_trusted(message, Event)]
                 self.records[partition.topic] += [(message, event) for event in events]
 
     def of(self, book: Book, topic: str) -> list[tuple[Message, Any]]:
@@ -199,7 +199,7 @@ class BookChecks:
             raise ViolationError("duplicated", f"the journal of {name} has {identity(twice)} twice")
         letters = {letter.position: letter.reason for _, letter in self._topics.records[DEAD_LETTERS]}
         keys = {name, *self.book.text.keys, *(instrument.id for instrument in self.book.instruments)}
-        read = position_of(self._topics.of(self.book, JOURNAL)[-1][0]) or wire.SequencerCheckpoint()
+        read = checkpoint_of(self._topics.of(self.book, JOURNAL)[-1][0]) or wire.SequencerCheckpoint()
         for topic in INPUTS:
             for message, event in self._topics.records[topic]:
                 place = f"{topic}/{message.partition()}/{message.offset()}"

@@ -26,7 +26,7 @@ from quorum.schemas.topics import (
     VERDICTS,
     identity,
 )
-from quorum.streams.transports.kafka.records import header_of, position_of
+from quorum.streams.transports.kafka.records import checkpoint_of, header_of
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import OFFSET
 from quorum.streams.workers.desk.progress import processed
@@ -50,7 +50,7 @@ def _check_positions(book: Book, topics: Topics) -> None:
     """Check that the journal's position passes no input before the journal has it."""
     partition = topics.broker.partition((JOURNAL, partition_of(book.name)))
     records = partition.read(0, partition.end())
-    previous = dict(zip(map(_offset, records[1:]), map(position_of, records), strict=False))
+    previous = dict(zip(map(_offset, records[1:]), map(checkpoint_of, records), strict=False))
     before = {identity(entry): previous.get(_offset(message)) for message, entry in topics.of(book, JOURNAL)}
     for topic in INPUTS:
         for message, event in topics.records[topic]:

@@ -21,7 +21,7 @@ from quorum.streams.hosting.worker_process import ROLES, Worker
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.shutdown import END_S
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
@@ -156,7 +156,7 @@ class FaustLoop[Role: (DeskRole, StrategyRole)]:
         self._role.save()
 
     def _process(self, messages: list[Message]) -> None:
-        fetched: dict[int, list[JournalRecord]] = {}
+        fetched: dict[int, list[JournalFrame]] = {}
         for message in messages:
             if (error := message.error()) is not None:
                 raise KafkaException(error)
@@ -164,7 +164,7 @@ class FaustLoop[Role: (DeskRole, StrategyRole)]:
             offset = cast("int", message.offset())
             self._kernel.counts["journal record redelivered"] += offset <= self._newest.get(partition, -1)
             self._newest[partition] = max(offset, self._newest.get(partition, -1))
-            fetched.setdefault(partition, []).append(JournalRecord.of(message))
+            fetched.setdefault(partition, []).append(JournalFrame.of(message))
         for partition, records in fetched.items():
             needed = self._role.handle_fetch(partition, records)
             self._processed[partition] = records[-1].offset + 1

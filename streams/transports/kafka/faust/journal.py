@@ -12,7 +12,7 @@ from faust.types import TP
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.kafka.faust.application import Handler
 from quorum.streams.transports.kafka.faust.fetching import Fetch
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import is_filler
 
@@ -44,11 +44,11 @@ class JournalHandler[Role: JournalRole](Handler):
         self.role.on_assigned({number for _topic, number in partitions})
         self._offsets_to_commit = {}
 
-    def records_in(self, fetch: Fetch) -> Iterator[JournalRecord]:
+    def records_in(self, fetch: Fetch) -> Iterator[JournalFrame]:
         """Yield a fetch's records, until the application stops. The next worker finds the rest by the books' `seq`."""
         for record in fetch.records:
             if not (self._is_stopping or is_filler(record.key, record.value)):
-                yield JournalRecord(record.partition, record.offset, record.value or b"", record.headers)
+                yield JournalFrame(record.partition, record.offset, record.value or b"", record.headers)
 
     async def finish(self, fetch: Fetch, needed_offset: int) -> None:
         """Let the next commit cover a processed fetch, and skip ahead if the role needs only later records."""

@@ -24,7 +24,7 @@ from quorum.streams.ops.status import OUT_OF_ORDER, BookStatus, status_of
 from quorum.streams.ops.status_board import StatusBoard
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY, BookGauges
-from quorum.streams.transports.kafka.cluster import ABSENT
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.standing import standing_of
 from tests.support.agents.builders import BTC, ETH, make_book
@@ -151,7 +151,7 @@ def test_a_book_is_down_as_soon_as_its_process_has_ended() -> None:
 def test_a_local_broker_counts_only_with_our_topics(topics: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     assert set(TELLTALE_TOPICS) <= {each.name for each in TOPICS}
     monkeypatch.setattr("quorum.cli.log_search._local_broker", _local_broker)
-    refused = Mock(side_effect=lambda names, _: {name: ABSENT for name in names if name not in topics})
+    refused = Mock(side_effect=lambda names, _: {name: TOPIC_ABSENT for name in names if name not in topics})
     monkeypatch.setattr("quorum.streams.transports.kafka.cluster.Cluster.refused", refused)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         kafka = Kafka(bootstrap=f"127.0.0.1:{listener.getsockname()[1]}")

@@ -15,7 +15,7 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
 from quorum.streams.transports.kafka import records
 from quorum.streams.transports.kafka.faust import header_decoding
-from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalRecord, read_trusted
+from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalFrame, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from tests.support.architecture.tree import packages, sources
@@ -24,7 +24,7 @@ from tests.support.schemas.samples import full
 
 ENTRIES = [replace(full(ClockTicked), book="btc", seq=seq) for seq in (6, 7)]
 POSITION = SequencerCheckpoint({"btc": 7}, {"ticks": {"0": 12}})
-GENUINE = JournalRecord(partition_of("btc"), 0, pack([*map(encode, ENTRIES)]), frame_headers(POSITION, 2))
+GENUINE = JournalFrame(partition_of("btc"), 0, pack([*map(encode, ENTRIES)]), frame_headers(POSITION, 2))
 
 
 def test_a_sequencers_record_gives_its_entries_and_position() -> None:
@@ -57,7 +57,7 @@ def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None
     ],
     ids=lambda _: "",
 )
-def test_a_record_whose_headers_and_value_disagree_is_no_entry(forged: JournalRecord) -> None:
+def test_a_record_whose_headers_and_value_disagree_is_no_entry(forged: JournalFrame) -> None:
     assert (forged.entries(), forged.heads()) == (None, None)
 
 

@@ -9,7 +9,7 @@ from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.transports.kafka.topic_rules import planned, unsafe_settings
+from quorum.streams.transports.kafka.topic_rules import plan_topic, unsafe_settings
 from tests.support.cli.commands import quorum
 from tests.support.schemas.samples import sparse
 
@@ -41,7 +41,7 @@ WEEK = "604800000"
 )
 def test_finds_unsafe_settings_and_their_remedy(name: str, changes: dict[str, str], unsafe: list[str]) -> None:
     topic = next(each for each in TOPICS if each.name == name)
-    config = planned(Kafka(), topic, 3).config | changes
+    config = plan_topic(Kafka(), topic, 3).config | changes
     found = list(unsafe_settings(Kafka(), topic, 3, config))
     assert [each.setting for each in found] == unsafe
     assert not list(unsafe_settings(Kafka(), topic, 3, config | {each.setting: each.wanted for each in found}))

@@ -149,8 +149,9 @@ class Desk:
         """By the id of a future: the earlier contract that is rolled into it."""
 
         # The daily limits can follow a market's trading day only if all traded instruments share its calendar.
-        calendars = {instrument.calendar for instrument in self.instrument_list if instrument.spec.traded}
-        self._shared_calendar = calendars.pop() if len(calendars) == 1 else None
+        traded = [instrument for instrument in self.instrument_list if instrument.spec.traded]
+        calendars = {instrument.calendar for instrument in traded}
+        self._shared_calendar = traded[0].calendar if len(calendars) == 1 else None
 
         # The features that the book uses, worked out once: `step` tests them at each price, to skip the others.
         self.has_voters = bool(book.asked)

@@ -139,7 +139,7 @@ def test_a_locked_instrument_has_a_button_that_asks_to_unlock_it(
 ) -> None:
     complaints.append("409")
     key = BOOK.instruments[0].id
-    monkeypatch.setattr("quorum.streams.workers.desk.book_runner.locked_in", lambda _: [key])
+    monkeypatch.setattr("quorum.streams.workers.desk.book_runner.locked_symbols", lambda _: [key])
     tick(kafka, 40_001.0)
     visit(page, "book")
     press(page, "Unlock…")

@@ -45,9 +45,7 @@ TRADING_STEPS = 220
 CLOSING_STEPS = 60
 
 BUGS = {
-    "last-fill-does-not-end-the-order": Bug(
-        "desk", 0, "agents.delivery", "follow_order_end(desk, event)  #", "pass  #"
-    ),
+    "last-fill-does-not-end-the-order": Bug("desk", 0, "agents.delivery", "apply_order_end(desk, event)  #", "pass  #"),
     "canceled-exits-do-not-count": Bug(
         "desk", 0, "agents.orders.reconciliation", "canceling_quantity += order.open_quantity", "pass"
     ),

@@ -159,7 +159,7 @@ def _of_three_books(page: Page, folder: Path) -> None:
 
     with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper"), XDG_STATE_HOME=str(folder / "state")):
         with trading("trend", 39_880.0) as down:
-            down.log.store.note_command("cd /home/ann/trading && quorum paper trend.yaml")
+            down.log.store.record_restart_command("cd /home/ann/trading && quorum paper trend.yaml")
         with (
             serving(workspace=folder) as server,
             trading("breakout", 40_420.0) as first,

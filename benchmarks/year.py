@@ -66,7 +66,7 @@ def play(months: int, ended: Queue[int], log: EmbeddedLog) -> None:
             publisher.send(QuoteTicked(**stamp(key), bid=bid, ask=round(bid + 0.01, 2), bid_size=99.0, ask_size=99.0))
         publisher.confirm()
         while log.inbox and (answers := log.inbox.oldest(1)):  # the strategy's, which the next jump would make stale
-            log.inbox.wait_past(answers[0].offset, SETTLE_S)
+            log.inbox.wait_for_commit(answers[0].offset, SETTLE_S)
         if (at - START) % MONTH_NS == 0:
             ended.put(WEEK_CLOCK[0])
             time.sleep(SETTLE_S)

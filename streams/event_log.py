@@ -1,7 +1,7 @@
 """Where live books keep their events, as the programs around them see it: on Kafka, or in a SQLite file.
 
 Commands, feeds and viewers know only this interface. `kafka_log` and `transports.embedded.log` implement it. An export
-needs only its part `BookLog`, which `lake.reading.log` implements for a lake.
+needs only its base `BookLog`, which `lake.reading.log` implements for a lake.
 """
 
 import time
@@ -92,9 +92,9 @@ class EventLog(BookLog):
     def deployment(self) -> str:
         """Return the unique id of this deployment. Command signatures include it, so they are valid nowhere else."""
 
-    def why_failed(self, part: str, error: BaseException) -> str:
-        """Return why a part of a worker has ended, or an empty string if it has crashed."""
-        return why_failed(part, error)
+    def why_failed(self, service: str, error: BaseException) -> str:
+        """Return why a service of a worker has ended, or an empty string if it has crashed."""
+        return why_failed(service, error)
 
     def hazards(self) -> list[str]:
         """Return a sentence for each setting by which this log may lose records, with its remedy."""
@@ -123,12 +123,12 @@ class EventLog(BookLog):
         """
 
     @abstractmethod
-    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
-        """Yield recent market data and texts of these streams, each stream's newest event first."""
+    def newest_in_streams(self, streams: Sequence[Stream]) -> Iterator[Event]:
+        """Yield recent market data and texts of these streams (event type and key), each one's newest event first."""
 
     @abstractmethod
-    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
-        """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
+    def journal(self, book: str, runner: BookRunner | None = None) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches. With `runner`, restore that from the newest snapshot, and begin there."""
 
     @abstractmethod
     def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:

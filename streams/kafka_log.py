@@ -69,8 +69,8 @@ class KafkaLog(EventLog):
     def deployment(self) -> str:
         return deployment(self.kafka)
 
-    def why_failed(self, part: str, error: BaseException) -> str:
-        return explain_failure(self.kafka, part, error)
+    def why_failed(self, service: str, error: BaseException) -> str:
+        return explain_failure(self.kafka, service, error)
 
     def hazards(self) -> list[str]:
         return check_topics(self.kafka).lines()
@@ -145,7 +145,7 @@ class KafkaLog(EventLog):
             for block in read_blocks_backwards(self.kafka, *partition_id):
                 yield _events_in(block, topic, book)
 
-    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
+    def newest_in_streams(self, streams: Sequence[Stream]) -> Iterator[Event]:
         """Yield recent market data and texts of these streams, newest first. A stream is an event type with a key.
 
         Every partition is searched, because adding partitions moves a key and leaves its older records behind.
@@ -187,8 +187,8 @@ class KafkaLog(EventLog):
             if is_older_than_all_hits or searched_count >= MAX_STREAM_SEARCH_RECORDS:
                 return
 
-    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
-        start = 0 if host is None else restore(self.kafka, partition_of(book), {book: host})[book]
+    def journal(self, book: str, runner: BookRunner | None = None) -> Iterator[list[Event]]:
+        start = 0 if runner is None else restore(self.kafka, partition_of(book), {book: runner})[book]
         return read_journal(self.kafka, book, start)
 
     def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:

@@ -314,7 +314,7 @@ def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:
 def _kind_of_broker(kafka: Kafka) -> Literal["ours", "foreign", "silent"]:
     from quorum.streams.transports.kafka.cluster import ABSENT_TIMEOUT_S, TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster
 
-    refused = Cluster(kafka).refused(map(kafka.name, TELLTALE_TOPICS), ABSENT_TIMEOUT_S)
+    refused = Cluster(kafka).topic_errors(map(kafka.name, TELLTALE_TOPICS), ABSENT_TIMEOUT_S)
     if len(refused) < len(TELLTALE_TOPICS) or TOPIC_NOT_AUTHORIZED in refused.values():
         return "ours"
     return "foreign" if TOPIC_ABSENT in refused.values() else "silent"

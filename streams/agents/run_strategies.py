@@ -65,7 +65,7 @@ class StrategyRole:
         new_records = (record for record in kafka_records if record.offset >= needed_offset)
 
         # 2. Process: the built-in rules run in this thread.
-        journal = (JournalBatch(record.entries() or (), record.offset + 1) for record in new_records)
+        journal = (JournalBatch(record.records() or (), record.offset + 1) for record in new_records)
         batches = list(split_by_book(journal))
         advanced = strategies.built_in.feed(batches)
 

@@ -103,11 +103,11 @@ def take_waiting_changes(event_log: EmbeddedLog) -> None:
     This must happen before edits of the book's file are applied and before executors start.
     """
     store = event_log.store
-    rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
+    rows = (row for page in store.pages({CONTROL: store.metadata("inputs_read")}) for row in page)
     if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
         host = EmbeddedRunner(event_log)
         host.recover()
-        while store.fact("inputs_read") < waiting[-1]:
+        while store.metadata("inputs_read") < waiting[-1]:
             host.turn()
 
 

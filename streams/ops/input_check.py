@@ -126,7 +126,7 @@ class _Check:
                 self._newest[place] = seq, record.offset
             return
 
-        has_letter = not self._refused.isdisjoint((record.place, sha256(record.value or b"").digest()))
+        has_letter = not self._refused.isdisjoint((record.location, sha256(record.value or b"").digest()))
         is_too_early = place not in self._newest and record.timestamp_ms < self._journal.began_at // NS_PER_MS
         if not (has_letter or is_too_early or refusal == DUPLICATE):
             self._absent.append((record, event, bool(refusal)))
@@ -158,7 +158,7 @@ class _Check:
             is_due = is_overtaken or is_passed or age_ns > MAX_LAG_NS
             may_be_refused = is_invalid or (_depends_on_others(event) and not MAX_LAG_NS < age_ns < LETTERS_KEPT_NS)
 
-            name = f"{type(event).__name__} {event.id} at {record.place}, written {moment(written_at)} UTC"
+            name = f"{type(event).__name__} {event.id} at {record.location}, written {moment(written_at)} UTC"
             if self._was_deleted(record.topic, written_at):
                 unchecked["an alert says that their topic lost records before they were read"].append(name)
             elif not is_due and age_ns > BEHIND_NS:

@@ -26,8 +26,8 @@ class RawRecord(msgspec.Struct, gc=False):
     """The value, once it has been decoded and found valid. Sequencers that share the record validate it only once."""
 
     @property
-    def place(self) -> str:
-        """Return the record's position as `topic/partition/offset`."""
+    def location(self) -> str:
+        """Return the record's location as `topic/partition/offset`."""
         return f"{self.topic}/{self.partition}/{self.offset}"
 
 
@@ -45,12 +45,12 @@ def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused
     The same record and reason give the same letter, except for its time, so a repeat after a restart is recognized.
     """
     return RecordRefused(
-        id=derived_id(record.place, reason, 0),
+        id=derived_id(record.location, reason, 0),
         key=key[:100] or record.topic,
         occurred_at=now,
         observed_at=now,
         payload=(record.value or b"")[:MAX_PAYLOAD_BYTES],
-        position=record.place,
+        position=record.location,
         reason=reason[:500],
     )
 

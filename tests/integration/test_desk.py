@@ -39,7 +39,7 @@ CHILD = """
 import json, os, signal, sys
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.agents.decide_orders import decide_on
-from quorum.streams.transports.kafka.records import JournalRecord
+from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.workers.desk import partition as desk
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.progress import processed
@@ -66,7 +66,7 @@ class Mortal(KafkaPublisher):
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
 partition = desk.DeskPartition(kafka, arguments["partition"], [book_of()], Mortal(kafka))
 for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
-    decide_on(partition, [JournalRecord.of(message)])
+    decide_on(partition, [JournalFrame.of(message)])
 """
 
 

@@ -194,7 +194,7 @@ def test_readers_find_the_records_of_any_number_of_partitions(kafka: Kafka) -> N
     for partition in range(3):
         newest = trade(3)
         send(kafka, newest, partition)
-        assert next(log.newest_of([(TradeTicked, KEY)])) == newest
+        assert next(log.newest_in_streams([(TradeTicked, KEY)])) == newest
 
 
 @pytest.mark.nightly

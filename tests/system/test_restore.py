@@ -319,7 +319,7 @@ def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkey
             stage.kernel.sleep(9)
         stage.cut(SNAPSHOTS, 0)
         records = map(JournalFrame.of, read_back(KAFKA, JOURNAL, N, 0))
-        first = next(each.offset for each in records if any(entry.book == name for entry in each.entries() or ()))
+        first = next(each.offset for each in records if any(entry.book == name for entry in each.records() or ()))
         starts = restore(KAFKA, N, {each: BookRunner(each) for each in (BOOK.name, name)})
         assert starts[BOOK.name] == 0 < first - 6 <= starts[name] <= first
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):

@@ -81,8 +81,8 @@ def run_embedded(
 
         terminal = Terminal(decided, StatusBoard(process.health).update)
         show_link = add_page(process, options.port, terminal.show)
-        note_command = partial(event_log.store.note_command, command)
-        process.run(note_command, partial(_start, event_log, start), show_link, display=terminal)
+        record_restart_command = partial(event_log.store.record_restart_command, command)
+        process.run(record_restart_command, partial(_start, event_log, start), show_link, display=terminal)
         say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 
 

@@ -114,7 +114,7 @@ def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
         report(message.offset() or 0)
         if not _TYPES.search(message.value() or b""):
             continue
-        if (entries := JournalFrame.of(message).entries()) is None:
+        if (entries := JournalFrame.of(message).records()) is None:
             raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
         read = (checkpoint_of(message) or SequencerCheckpoint()).fills_read(n)
         yield from (_Journaled(each, read) for each in entries if is_from_executor(each, books.get(each.book)))

@@ -49,7 +49,7 @@ class ExecutorReport(NamedTuple):
 
     def breach(self, text: str, order: str = "", scenario: str = "") -> Breach:
         value = (self.record.value or b"").decode("utf-8", errors="backslashreplace")
-        return Breach(order, scenario, text, self.record.place, value)
+        return Breach(order, scenario, text, self.record.location, value)
 
 
 class OrderStep(NamedTuple):
@@ -142,7 +142,7 @@ class Transcript:
         if isinstance(answer, OrderAnswer):
             order = self._by_id.get(answer.order)
             content = msgspec.structs.replace(answer, occurred_at=1, observed_at=1)
-            first, place = self._first.setdefault(answer.id, (content, reply.record.place))
+            first, place = self._first.setdefault(answer.id, (content, reply.record.location))
             if first != content:
                 text = f"id {answer.id} has different content at {place}"
                 self.conflicts.append(reply.breach(text, answer.order, order.scenario if order else ""))

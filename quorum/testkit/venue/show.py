@@ -150,6 +150,6 @@ def continued_market(
 ) -> AbstractContextManager[dict[str, Kind]]:
     """Restart the demo market for these instruments, from their last prices in the log, if there is one."""
     instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
-    bars = list(past.newest_of([(BarClosed, id) for id in ids])) if past else []
+    bars = list(past.newest_in_streams([(BarClosed, id) for id in ids])) if past else []
     prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}
     return playing_market(min(books, key=lambda book: book.features.bar_s), instruments, prices)

@@ -92,7 +92,7 @@ class EmbeddedArchiver(WorkerService):
         # journal records, by whose ids it recognizes a repeated input.
         store = self._store
         snapshot = store.last(SNAPSHOTS)
-        unread_inputs = store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        unread_inputs = store.page(dict.fromkeys(INPUTS, store.metadata("inputs_read")))
         recent_ids_position = store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)
 
         snapshot_position = snapshot.position if snapshot else 0
@@ -129,9 +129,9 @@ class EmbeddedArchiver(WorkerService):
             return
         local_names = {stored_object.key for stored_object in self._lake.local.list("")}
         for file in self._archived.files():
-            if file.place != self._upload_location:
+            if file.location != self._upload_location:
                 self._lake.write(file.name, self._lake.read(file), self._upload_location)
-                uploaded = file._replace(place=self._upload_location)
+                uploaded = file._replace(location=self._upload_location)
                 self._lake.read(uploaded)  # checks the uploaded copy against its digest
                 self._archived.relocate(uploaded)
                 yield

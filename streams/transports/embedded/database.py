@@ -24,7 +24,7 @@ FORMAT_WITH_ARCHIVE = 2
 
 The second makes older software, which cannot read the archive, refuse the file.
 """
-PAGE = 2_000
+PAGE_ROWS = 2_000
 """Rows per query. No reader keeps a transaction open, because that would let the write-ahead log grow."""
 BUSY_S = 10.0
 _CACHED_STATEMENTS = 40
@@ -79,7 +79,7 @@ class Database:
         with self._write_lock, self._connection() as connection:
             yield connection
 
-    def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
+    def metadata(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set.
 
         Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.

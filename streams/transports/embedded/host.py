@@ -29,7 +29,7 @@ from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS,
 from quorum.streams.pace import TICK_NS
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
-from quorum.streams.transports.embedded.database import PAGE
+from quorum.streams.transports.embedded.database import PAGE_ROWS
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import INPUTS, POLL_S, Cursor, record_of
@@ -282,7 +282,7 @@ class EmbeddedRunner(WorkerService):
         self._intake.remember(dict(recent_inputs))
 
         self._clock = JournalClock(self._steady_clock, self._numbering.last.get(self._book_name, 0))
-        self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.metadata("inputs_read")))
         self._inputs.wake = self.inbox.wake
         self._next_clock_event_at = 0
 
@@ -299,7 +299,7 @@ class EmbeddedRunner(WorkerService):
         Its process may have died, or its disk may have failed.
         """
         last_record_at = self._numbering.last.get(self._book_name)
-        if last_record_at and self._store.fact("is_running"):
+        if last_record_at and self._store.metadata("is_running"):
             now = self._steady_clock()
             self._store.append(_with_topics([crash_alert(self._book_name, last_record_at, now)]), now)
         self._store.mark_running(is_running=True)
@@ -340,14 +340,14 @@ class EmbeddedRunner(WorkerService):
         # 1. Number the inputs, oldest first. This process's feeds use the inbox; all other inputs are rows in SQLite.
         may_hold = may_hold and self._clock() < self._next_clock_event_at  # no input may be left behind a clock event
         input_rows = self._inputs.read(HOLD_S if may_hold else 0)
-        inbox_records = self.inbox.oldest(PAGE, self._uncommitted.inbox_count)
+        inbox_records = self.inbox.oldest(PAGE_ROWS, self._uncommitted.inbox_count)
         inputs = [*inbox_records, *map(record_of, input_rows)]
         now = self._clock()
         records, dead_letters = self._sequence(sorted(inputs, key=attrgetter("timestamp_ms")), now)
 
         # 2. A clock event follows each second, and when the desk's deadline has come. It makes the desk decide, so it
         # waits until no older inputs are left.
-        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE
+        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE_ROWS
         if has_backlog:
             self.inbox.wake.set()
         elif (

@@ -49,7 +49,7 @@ class InputQueue:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a thread is waiting in `wait_past` for a record to be committed."""
+        """Whether a thread is waiting in `wait_for_commit` for a record to be committed."""
         return self._awaited_offset >= self._oldest_offset
 
     def remove(self, count: int) -> None:
@@ -66,7 +66,7 @@ class InputQueue:
             self._is_closed = True
             self._changed.notify_all()
 
-    def wait_past(self, offset: int, wait_s: float) -> bool:
+    def wait_for_commit(self, offset: int, wait_s: float) -> bool:
         """Wait up to `wait_s` for the record at `offset` to be committed and removed, and return whether it was."""
         with self._changed:
             # The runner may put off a commit on which nobody acts, so it must learn that somebody waits.

@@ -36,7 +36,7 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, OrderTopic, TimelineFollower
 from quorum.streams.ops.overview import NEWEST, Watcher
 from quorum.streams.transports.embedded.cache import CACHE, Cache
-from quorum.streams.transports.embedded.database import PAGE
+from quorum.streams.transports.embedded.database import PAGE_ROWS
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.store import Cursor, SqliteStore, record_of, stream_of
 from quorum.streams.transports.raw_records import RawRecord, read_head
@@ -54,7 +54,7 @@ SUBMIT_POLL_S = 0.01
 PRICE_POLL_S = 0.25
 """Interval at which a timeline's reader fetches new prices. A decision wakes it earlier."""
 MAX_RECENT_EVENTS = 20_000
-"""Number of recent events that `newest_of` yields of all streams together."""
+"""Number of recent events that `newest_in_streams` yields of all streams together."""
 MIN_WINDOW = 2_000
 MAX_WINDOW = 500_000
 """Bounds on the number of journal records that a timeline loads at its start."""
@@ -88,7 +88,7 @@ class EmbeddedLog(EventLog):
         return list(map(cls, log_folders()))
 
     def deployment(self) -> str:
-        return f"embedded/{self.store.fact('id')}"
+        return f"embedded/{self.store.metadata('id')}"
 
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> EmbeddedPublisher:
         return EmbeddedPublisher(self, clock)
@@ -99,7 +99,7 @@ class EmbeddedLog(EventLog):
         position = store.append([(CONTROL, command)], time.time_ns())
 
         # Wait until the book has read the command. An empty outcome means that it is still waiting in the log.
-        while store.fact("inputs_read") < position:
+        while store.metadata("inputs_read") < position:
             if time.monotonic() >= until:
                 return CommandOutcome()
             time.sleep(SUBMIT_POLL_S)
@@ -118,24 +118,24 @@ class EmbeddedLog(EventLog):
         return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
-        next_positions = {(topic, 0): self.store.fact("inputs_read") + 1 for topic in ADDRESSED}
+        next_positions = {(topic, 0): self.store.metadata("inputs_read") + 1 for topic in ADDRESSED}
         # A paper fill is committed with its journal record, so all up to the journal's end have been read.
         return next_positions | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         return (self._events_in(rows, book) for rows in self.store.newest(topic))
 
-    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
+    def newest_in_streams(self, streams: Sequence[Stream]) -> Iterator[Event]:
         for stream in streams:
             rows = self._rows_newest_first(stream_of(*stream) or "", by_stream=True)
-            yield from map(self.store.event, islice(rows, min(PAGE, 1 + MAX_RECENT_EVENTS // len(streams))))
+            yield from map(self.store.event, islice(rows, min(PAGE_ROWS, 1 + MAX_RECENT_EVENTS // len(streams))))
 
-    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
-        """Yield the book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
+    def journal(self, book: str, runner: BookRunner | None = None) -> Iterator[list[Event]]:
+        """Yield the book's journal in batches. With `runner`, restore it from the newest snapshot, and begin there."""
         start = 0
-        if host and (snapshot_row := self.store.last(SNAPSHOTS)):
+        if runner and (snapshot_row := self.store.last(SNAPSHOTS)):
             snapshot = self.store.event(snapshot_row)
-            if isinstance(snapshot, StateSaved) and host.restore(snapshot):
+            if isinstance(snapshot, StateSaved) and runner.restore(snapshot):
                 start = snapshot_row.position
         return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
 
@@ -224,7 +224,7 @@ class EmbeddedPublisher:
         self._pending_events = []
         if events:
             self._log.store.append(events, self._clock())
-        return self._log.inbox is None or self._log.inbox.wait_past(self._last_inbox_offset, wait_s)
+        return self._log.inbox is None or self._log.inbox.wait_for_commit(self._last_inbox_offset, wait_s)
 
 
 class EmbeddedTail:
@@ -295,7 +295,7 @@ def _downtime(store: SqliteStore) -> tuple[bool, str]:
     """Return whether no process runs a book and, if so, the command that continues it."""
     if store.is_owned or not store.is_down:
         return False, ""
-    return True, store.fact("command") or ""
+    return True, store.metadata("command") or ""
 
 
 class EmbeddedFollower(TimelineFollower):
@@ -326,7 +326,7 @@ class EmbeddedFollower(TimelineFollower):
         """Return the log's next rows without waiting. Any thread may call this. Raises LogError."""
         self._downtime = _downtime(self._store)
         rows = self._cursor.read()
-        self.is_behind = len(rows) == PAGE
+        self.is_behind = len(rows) == PAGE_ROWS
         return rows
 
     def apply(self, records: Sequence[StoredEvent]) -> None:
@@ -362,7 +362,7 @@ class EmbeddedFollower(TimelineFollower):
         cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
         for rows in cursor.catch_up():
             self._sort(rows)
-            if len(rows) == PAGE and rows[-1].position < window_start:
+            if len(rows) == PAGE_ROWS and rows[-1].position < window_start:
                 self._move_old_decisions_to_disk()
 
         # The window is read in large blocks, which is faster. Applying no rows adds what is pending to the timeline.

@@ -22,7 +22,7 @@ from quorum.lake.format.chain_elements import digest_of
 from quorum.lake.format.embedded import MANIFESTS, StoredEvent, rows_of
 from quorum.schemas.errors import LogError, StoreError
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL, ORDERS, TOPICS
-from quorum.streams.transports.embedded.database import FORMAT_WITH_ARCHIVE, LAST_POSITION, PAGE, SELECT, Database
+from quorum.streams.transports.embedded.database import FORMAT_WITH_ARCHIVE, LAST_POSITION, PAGE_ROWS, SELECT, Database
 
 LAKE = "lake"
 _NEVER_PRUNED_TOPICS = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
@@ -52,7 +52,7 @@ class ArchivedFile(NamedTuple):
     """Position at which its segment begins."""
     last: int
     """Position of its last row. For a manifest, that of the segment's last row."""
-    place: str = ""
+    location: str = ""
     """Address of the object store or folder that has the file; empty for the book's own folder."""
 
 
@@ -66,7 +66,7 @@ class Lake:
     def read(self, file: ArchivedFile) -> bytes:
         """Return a file's bytes. Raises LogError, naming it, if it is missing, changed or out of reach."""
         try:
-            store = self.store_at(file.place) if file.place else self.local
+            store = self.store_at(file.location) if file.location else self.local
             data = store.get(file.name)
         except StoreError as error:
             raise LogError(f"an old part of the log cannot be read: {error}") from None
@@ -78,15 +78,15 @@ class Lake:
     def has(self, file: ArchivedFile) -> bool:
         """Return whether the book's folder has an intact copy of a file."""
         with suppress(LogError):
-            return bool(self.read(file._replace(place="")))
+            return bool(self.read(file._replace(location="")))
         return False
 
-    def write(self, name: str, data: bytes, place: str = "") -> None:
-        """Write a file durably, to the store at the address `place` or, by default, to the book's own folder.
+    def write(self, name: str, data: bytes, location: str = "") -> None:
+        """Write a file durably, to the store at the address `location` or, by default, to the book's own folder.
 
         Raises StoreError or OSError.
         """
-        store = self.store_at(place) if place else self.local
+        store = self.store_at(location) if location else self.local
         store.put(name, data)
         if isinstance(store, FolderStore):
             # A new folder is durable only once its parent is synced. Those in `name` may be new, and so may the
@@ -136,8 +136,8 @@ class ParquetTier:
         `slot` are left out, because their topics keep only the newest event per key.
         """
         sql = "SELECT position, topic, written_at, value, stream FROM events WHERE position BETWEEN ? AND ?"
-        for page_first in range(first, last + 1, PAGE):
-            page_last = min(page_first + PAGE - 1, last)
+        for page_first in range(first, last + 1, PAGE_ROWS):
+            page_last = min(page_first + PAGE_ROWS - 1, last)
             for *columns, stream in self._database.query(f"{sql} AND +slot IS NULL", page_first, page_last):
                 file_stream = "" if stream is None or is_market_or_text_stream(stream) else stream
                 yield StoredEvent(*columns), file_stream
@@ -167,7 +167,7 @@ class ParquetTier:
             sql = "SELECT DISTINCT stream FROM events WHERE stream NOT NULL"
             streams = self._database.query(sql) if topic == JOURNAL else ()
             last_deletable = {
-                stream: self._nth_newest_position("stream", stream, PAGE)
+                stream: self._nth_newest_position("stream", stream, PAGE_ROWS)
                 for (stream,) in streams
                 if is_market_or_text_stream(stream)
             }
@@ -197,8 +197,8 @@ class ParquetTier:
         return next((position for (position,) in rows), 0)
 
     def relocate(self, file: ArchivedFile) -> None:
-        """Record that an archived file is now stored at `file.place`."""
-        self._database.change("UPDATE parts SET place = ? WHERE name = ?", file.place, file.name)
+        """Record that an archived file is now stored at `file.location`."""
+        self._database.change("UPDATE parts SET place = ? WHERE name = ?", file.location, file.name)
 
     # Reading
 
@@ -207,11 +207,13 @@ class ParquetTier:
 
         It grows before rows are deleted. So a query has missed no later row if this is called after it.
         """
-        return json.loads(self._database.fact("archived") or "{}") if self._cached_ends is None else self._cached_ends
+        return (
+            json.loads(self._database.metadata("archived") or "{}") if self._cached_ends is None else self._cached_ends
+        )
 
     def _select_files(self, clause: str, *values: object) -> list[ArchivedFile]:
         """Return the archived files that an SQL clause selects; none if nothing has been archived."""
-        if not self._database.fact("archived"):
+        if not self._database.metadata("archived"):
             return []
         rows = self._database.query(f"SELECT * FROM parts {clause}", *values)  # noqa: S608
         return list(map(ArchivedFile._make, rows))
@@ -219,7 +221,7 @@ class ParquetTier:
     def files(self) -> Iterator[ArchivedFile]:
         """Yield all archived Parquet files and manifests of this log, in the order of writing."""
         yielded_count = 0
-        while page := self._select_files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, yielded_count):
+        while page := self._select_files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE_ROWS, yielded_count):
             yield from page
             yielded_count += len(page)
 
@@ -279,8 +281,8 @@ class ParquetTier:
         for _, segment_files in groupby(files, attrgetter("segment")):
             rows_per_file = [rows_in_range(rows_of(self.content_of(file), topic), 0, last) for file in segment_files]
             rows = list(merge(*rows_per_file))
-            for block_end in range(len(rows), 0, -PAGE):
-                yield rows[max(0, block_end - PAGE) : block_end]
+            for block_end in range(len(rows), 0, -PAGE_ROWS):
+                yield rows[max(0, block_end - PAGE_ROWS) : block_end]
 
 
 def is_market_or_text_stream(stream: str) -> bool:

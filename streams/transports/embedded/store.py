@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_trusted, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
-from quorum.streams.transports.embedded.database import LAST_POSITION, PAGE, SELECT, Database
+from quorum.streams.transports.embedded.database import LAST_POSITION, PAGE_ROWS, SELECT, Database
 from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_market_or_text_stream, rows_in_range
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC
@@ -97,7 +97,7 @@ class SqliteStore:
 
         A restored backup has its own id, so it cannot overwrite the archive of the original.
         """
-        return str(self.fact("lake_id") or self.fact("id"))
+        return str(self.metadata("lake_id") or self.metadata("id"))
 
     @property
     def is_owned(self) -> bool:
@@ -128,7 +128,7 @@ class SqliteStore:
             if not self.exists:
                 self.database.create()
             # A restored backup gets a new id, so that it cannot overwrite the original's archive.
-            if self.fact("lake_id") == "":
+            if self.metadata("lake_id") == "":
                 self.database.query("UPDATE facts SET value = ? WHERE name = 'lake_id'", secrets.token_hex(8))
 
             with self.archived.owned():
@@ -232,15 +232,15 @@ class SqliteStore:
         """Record that the book's process has started, or has shut down. Raises LogError."""
         self.database.change("INSERT OR REPLACE INTO facts VALUES ('is_running', ?)", is_running)
 
-    def note_command(self, command: str) -> None:
+    def record_restart_command(self, command: str) -> None:
         """Record the command line that continues the book. Raises LogError."""
         self.database.change("INSERT OR REPLACE INTO facts VALUES ('command', ?)", command)
 
     # Reading
 
-    def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
+    def metadata(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set."""
-        return self.database.fact(name)
+        return self.database.metadata(name)
 
     def event(self, row: StoredEvent) -> Event:
         """Return a row's event."""
@@ -253,7 +253,7 @@ class SqliteStore:
         return LogError(f"{self.database.path}: {what} cannot be read; use the version of Quorum that wrote it")
 
     def page(self, after: Mapping[str, int]) -> list[StoredEvent]:
-        """Return up to `PAGE` rows of some topics in the order of writing, from SQLite and from the Parquet archive.
+        """Return up to `PAGE_ROWS` rows of some topics in the order of writing, from SQLite and the archive.
 
         `after` maps each topic to the last position already read.
         """
@@ -270,7 +270,7 @@ class SqliteStore:
                 return sqlite_rows
             if archived_ends == assumed_ends:
                 archived_rows = self.archived.old_rows({topic: after[topic] for topic in archived_ends}, archived_ends)
-                return list(islice(merge(archived_rows, sqlite_rows), PAGE))
+                return list(islice(merge(archived_rows, sqlite_rows), PAGE_ROWS))
 
     def pages(self, after: Mapping[str, int]) -> Iterator[list[StoredEvent]]:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
@@ -283,7 +283,7 @@ class SqliteStore:
         block into one value.
         """
         joined_values = "CAST(group_concat(value, char(10)) AS BLOB)"
-        block_query = f"{SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
+        block_query = f"{SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE_ROWS}"
         sql = f"SELECT max(position), {joined_values} FROM ({block_query})"  # noqa: S608
         while after < until:
             ((last_position, joined_lines),) = self.database.query(sql, JOURNAL, after, until)
@@ -306,7 +306,7 @@ class SqliteStore:
         """Yield the rows of the topic `name` in growing blocks, newest block first, each block oldest row first.
 
         With `by_stream`, `name` selects journal records instead; see `stream_of`. For market data or texts, only the
-        newest `PAGE` rows are then guaranteed.
+        newest `PAGE_ROWS` rows are then guaranteed.
         """
         sql = f"{SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"
         oldest_yielded = LAST_POSITION
@@ -320,7 +320,7 @@ class SqliteStore:
             if not rows:
                 break
             oldest_yielded = rows[0].position
-            block_size = min(8 * block_size, PAGE)  # most callers need only the newest few rows
+            block_size = min(8 * block_size, PAGE_ROWS)  # most callers need only the newest few rows
             yield rows
 
         # The rows up to `archived_end` are archived.
@@ -384,7 +384,7 @@ class Cursor:
         """Monotonic time of the last read, in seconds; minus infinity if more rows are known to wait."""
 
     def read(self, min_interval_s: float = 0.0) -> list[StoredEvent]:
-        """Return the next rows, at most `PAGE`.
+        """Return the next rows, at most `PAGE_ROWS`.
 
         With `min_interval_s`, rows written by other processes are looked for only once in that many seconds.
         """
@@ -394,7 +394,7 @@ class Cursor:
         self.read_s = now
         rows = self._store.page(self.after)
         self.after.update((row.topic, row.position) for row in rows)
-        if len(rows) == PAGE:  # more may be waiting, so the next call must not skip its query
+        if len(rows) == PAGE_ROWS:  # more may be waiting, so the next call must not skip its query
             self.read_s = -inf
         return rows
 
@@ -402,7 +402,7 @@ class Cursor:
         """Yield the rows up to the end, page by page."""
         while rows := self.read():
             yield rows
-            if len(rows) < PAGE:
+            if len(rows) < PAGE_ROWS:
                 return
 
     def poll(self, wait_s: float) -> list[StoredEvent]:
@@ -425,7 +425,7 @@ class Cursor:
 def _page_query(after: Mapping[str, int]) -> tuple[str, list[object]]:
     """Return the query for a page. SQLite merges the ranges of the index, and stops when the page is full."""
     ranges = " UNION ALL ".join([f"{SELECT} WHERE topic = ? AND position > ?"] * len(after))
-    return f"{ranges} ORDER BY position LIMIT {PAGE}", [value for pair in after.items() for value in pair]
+    return f"{ranges} ORDER BY position LIMIT {PAGE_ROWS}", [value for pair in after.items() for value in pair]
 
 
 def _is_large(row: tuple[str, int, bytes, str | None, str | None]) -> bool:

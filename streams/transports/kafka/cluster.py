@@ -94,14 +94,14 @@ class Cluster:
         self.admin = self._connect()
         return len(self.admin.list_topics(timeout=timeout_s).brokers)
 
-    def ask[T](self, request: Callable[[float], T], timeout_s: float) -> T:
+    def request_with_failover[T](self, request: Callable[[float], T], timeout_s: float) -> T:
         """Return the answer to a request to `admin`, even if a broker fails. Raises KafkaException.
 
         `request` takes a timeout in seconds, and must be safe to repeat. See `retry_during_failover`.
         """
         return retry_during_failover(request, self._reconnect, timeout_s)
 
-    def verified[T](self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
+    def repeat_until_expected[T](self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
         """Call `request` and return its answer.
 
         On a cluster with several brokers, an answer that fails `is_expected` may come from a broker that lags, so the
@@ -118,7 +118,7 @@ class Cluster:
             answer = request()
         return answer
 
-    def refusal(self) -> str:
+    def why_login_refused(self) -> str:
         """Return why the cluster has refused this client's login or TLS, and which setting to correct; empty if not."""
         self.admin.poll(0)  # delivers the client's pending errors
         login = {"mechanism": self._kafka.sasl_mechanism, "username": self._kafka.username}
@@ -128,7 +128,7 @@ class Cluster:
                     return f"Kafka at {self._kafka.bootstrap} {meaning.format(**login)}"
         return ""
 
-    def refused(self, topics: Iterable[str], timeout_s: float = DESCRIBE_TIMEOUT_S) -> dict[str, int]:
+    def topic_errors(self, topics: Iterable[str], timeout_s: float = DESCRIBE_TIMEOUT_S) -> dict[str, int]:
         """Return the topics that the brokers do not describe, each with its error code."""
         answers = self.admin.describe_topics(TopicCollection(sorted(set(topics))), request_timeout=timeout_s)
         errors = {name: answer.exception() for name, answer in answers.items()}
@@ -142,8 +142,8 @@ class Cluster:
 
     def absent(self, topics: Iterable[str]) -> list[str]:
         """Return the cluster's names of those topics that do not exist; none if no broker answers."""
-        request = partial(self.refused, [*map(self._kafka.name, topics)], ABSENT_TIMEOUT_S)
-        error_codes = self.verified(request, lambda codes: TOPIC_ABSENT not in codes.values())
+        request = partial(self.topic_errors, [*map(self._kafka.name, topics)], ABSENT_TIMEOUT_S)
+        error_codes = self.repeat_until_expected(request, lambda codes: TOPIC_ABSENT not in codes.values())
         return [name for name, code in error_codes.items() if code == TOPIC_ABSENT]
 
     def partitions(self) -> tuple[dict[str, int], int]:
@@ -154,9 +154,9 @@ class Cluster:
     def metadata(self) -> ClusterMetadata:
         """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
         try:
-            return self.ask(lambda wait_s: self.admin.list_topics(timeout=wait_s), REQUEST_TIMEOUT_S)
+            return self.request_with_failover(lambda wait_s: self.admin.list_topics(timeout=wait_s), REQUEST_TIMEOUT_S)
         except KafkaException as error:
-            if refusal := self.refusal():
+            if refusal := self.why_login_refused():
                 raise KafkaError(refusal) from None
             # The client's first error explains more than its last.
             reason = self._client_errors[0] if self._client_errors else error.args[0].str()
@@ -169,7 +169,7 @@ class Cluster:
         """Return Quorum's topics whose cluster names are not in `existing`, except those that this user may not see."""
         unlisted = {self._kafka.name(topic.name): topic for topic in TOPICS}
         unlisted = {name: topic for name, topic in unlisted.items() if name not in existing}
-        error_codes = self.refused(unlisted) if unlisted else {}
+        error_codes = self.topic_errors(unlisted) if unlisted else {}
         return [topic for name, topic in unlisted.items() if error_codes.get(name) != TOPIC_NOT_AUTHORIZED]
 
     def confirm(self, change: str, answer: Future[Any], **message_by_error: str) -> bool:

@@ -46,7 +46,7 @@ def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = T
             return {topic: len(description.result().partitions) for topic, description in descriptions.items()}
 
         try:
-            partition_counts |= cluster.ask(count_partitions, timeout_s)
+            partition_counts |= cluster.request_with_failover(count_partitions, timeout_s)
         except KafkaException as error:
             full_names = set(map(kafka.name, partition_counts))
             raise KafkaError(_why_no_offsets(kafka, cluster, full_names, error)) from None
@@ -84,7 +84,9 @@ def bounds_of(
         return not reached or all(end >= reached.get(partition_id, 0) for partition_id, (_, end) in bounds.items())
 
     try:
-        return cluster.verified(lambda: cluster.ask(fetch_bounds, timeout_s), has_lost_nothing)
+        return cluster.repeat_until_expected(
+            lambda: cluster.request_with_failover(fetch_bounds, timeout_s), has_lost_nothing
+        )
     except KafkaException as error:
         topics = {query.topic for query in queries.values()}
         raise KafkaError(_why_no_offsets(kafka, cluster, topics, error)) from None
@@ -93,12 +95,12 @@ def bounds_of(
 def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> str:
     """Return why a request for the offsets of `topics` failed: a missing right or topic, the login, or no answer."""
     address = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
-    error_codes = cluster.refused(topics)
+    error_codes = cluster.topic_errors(topics)
     if missing_rights := [Right.to_read(name) for name, code in error_codes.items() if code == TOPIC_NOT_AUTHORIZED]:
         return missing_rights_message(kafka, missing_rights)
     if absent_topics := [name for name, code in error_codes.items() if code == TOPIC_ABSENT]:
         return missing_topics_message(kafka, absent_topics)
-    return cluster.refusal() or (
+    return cluster.why_login_refused() or (
         f"Kafka at {address} does not answer ({error.args[0].str()}); check that the broker runs, and that "
         "QUORUM_KAFKA_SECURITY matches"
     )

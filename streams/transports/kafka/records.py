@@ -103,7 +103,7 @@ class JournalFrame(NamedTuple):
         headers = headers_in([message])[0] or ()
         return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
 
-    def entries(self) -> list[Event] | None:
+    def records(self) -> list[Event] | None:
         """Return the frame's journal records; None if no sequencer wrote it, or this version cannot read one."""
         decoded = read_frame(self.partition, self.value, self.headers, decode_trusted)
         if decoded is None:
@@ -123,7 +123,7 @@ class JournalFrame(NamedTuple):
 
 def journal_records_of(message: Message) -> list[Event]:
     """Return the journal records in a message of the journal's topic. Log and skip one that no sequencer wrote."""
-    records = JournalFrame.of(message).entries()
+    records = JournalFrame.of(message).records()
     if records is None:
         report_skipped(message, "a record that is not a journal record")
     return records or []

@@ -101,7 +101,7 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         """Return the name of a topic, group or transaction in this namespace."""
         return f"{self.namespace}{name}"
 
-    def days_kept(self, topic: Topic) -> int:
+    def retention_days_of(self, topic: Topic) -> int:
         """Return a topic's retention in days, or -1 for ever. Raises KafkaError if `retention_days` is invalid."""
         days_by_topic = _parse_retention(self.retention_days) if topic.name in _EXPIRING_TOPICS else {}
         default_days = days_by_topic.get("", topic.retention_days)

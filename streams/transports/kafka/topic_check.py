@@ -109,7 +109,7 @@ def _describe_settings(cluster: Cluster, names: Sequence[str]) -> dict[ConfigRes
 
     if resources:
         with suppress(KafkaException):  # each answer keeps its error
-            cluster.ask(request, DESCRIBE_TIMEOUT_S)
+            cluster.request_with_failover(request, DESCRIBE_TIMEOUT_S)
     return answers
 
 

@@ -75,7 +75,7 @@ _TIMESTAMP_LIMITS = (
 def _rules(kafka: Kafka, topic: Topic, replicas: int) -> Iterator[TopicRule]:
     """Yield a rule for each setting that a topic with so many replicas needs in order to lose no record."""
     # The broker must not delete records early. For both limits, a negative value means none.
-    days = kafka.days_kept(topic)
+    days = kafka.retention_days_of(topic)
     if days > 0:
         min_retention_ms = days * MS_PER_DAY
         wanted_retention_ms = min_retention_ms

@@ -36,7 +36,7 @@ def join_into_batches(kafka_records: Iterable[JournalFrame]) -> Iterator[RecordB
     joined: dict[str, list[Event]] = {}
     is_foreign = False
     for kafka_record in kafka_records:
-        journal_records = kafka_record.entries()
+        journal_records = kafka_record.records()
         by_book = group_by_book(journal_records or ())
 
         has_same_books = bool(joined) and joined.keys() == by_book.keys()

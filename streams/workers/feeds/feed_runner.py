@@ -317,7 +317,7 @@ async def _cancel(task: asyncio.Task[Any]) -> None:
 
 def newest_events(event_log: EventLog, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
     """Return the newest event of each stream that has one in the log, and the ids of recent events."""
-    oldest_first = [*event_log.newest_of(streams)][::-1]
+    oldest_first = [*event_log.newest_in_streams(streams)][::-1]
     newest_by_stream = {
         (type(event), event.key): Newest(event.occurred_at, event.id, price_of(event)) for event in oldest_first
     }

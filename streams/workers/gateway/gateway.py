@@ -181,7 +181,7 @@ class KafkaGateway(WorkerService):
         except RefusedError as refused:
             letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
             self._publisher.publish([letter])
-            log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
+            log.warning("request refused", extra={"place": record.location, "reason": letter.reason})
             event = None
 
         # A question holds one request for each model. Some may have been answered before a restart.

@@ -93,14 +93,14 @@ def test_a_long_outage_fails_only_readiness(error: Exception, is_healthy: bool) 
 
 
 def test_a_missing_history_holds_back_no_feed_that_has_run_before(monkeypatch: pytest.MonkeyPatch) -> None:
-    def newest_of(streams: Any) -> Iterator[object]:
+    def newest_in_streams(streams: Any) -> Iterator[object]:
         return (bar(1, 100, 100, 100, key) for _, key in streams if key.endswith("@kraken"))
 
     book = make_book(["BTC/USD@kraken", "BTC/USD@binance", "BTC/USD@coinbase"])
     clock = Mock(time_ns=lambda: 1)
     down = UnreachableError("429", "binance", retry_after_s=120)
     threads = Mock(running={})
-    event_log = Mock(newest=lambda *_: [], newest_of=newest_of)
+    event_log = Mock(newest=lambda *_: [], newest_in_streams=newest_in_streams)
     threads.start = threads.running.setdefault
     monkeypatch.setattr(book_feeds, "Threads", lambda _: closing(threads))
     monkeypatch.setattr(book_feeds, "time", clock)

@@ -51,7 +51,7 @@ class UnreadableFromTheStart(Honest):
 def test_an_unreadable_record_ends_the_run_without_open_orders(kind: type[Honest]) -> None:
     executor = kind()
     seen = play(MemoryStage(executor), ConformanceSettings(price=Decimal(100)), executor.restart)
-    refused = next(reply for reply in seen.replies if reply.record.place == seen.unreadable[0].position)
+    refused = next(reply for reply in seen.replies if reply.record.location == seen.unreadable[0].position)
     assert executor.now - refused.at < 5 * NS_PER_S
     assert executor.position == 0
     assert not executor.open

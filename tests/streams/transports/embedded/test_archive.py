@@ -216,7 +216,7 @@ def test_a_start_reads_no_part_and_shows_what_a_reader_of_everything_does(rig: R
             assert watcher.overview.books[BOOK.name].command == "paused"
         rig.restart()
         rig.trade(2)
-        assert len([*rig.log.newest_of([(TradeTicked, BTC)])]) == store.PAGE
+        assert len([*rig.log.newest_in_streams([(TradeTicked, BTC)])]) == store.PAGE_ROWS
         with closing(rig.log.follower(5)) as follower:
             follower.catch_up()
             found = shown(follower)

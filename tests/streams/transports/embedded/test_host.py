@@ -312,7 +312,7 @@ def test_an_owner_whose_file_is_deleted_or_replaced_writes_nothing_more(rig: Rig
 def test_a_file_that_is_no_log_is_one_sentence(tmp_path: Path) -> None:
     (tmp_path / FILE).write_bytes(b"not a database" * 100)
     with pytest.raises(LogError, match="backup"):
-        SqliteStore(tmp_path).fact("id")
+        SqliteStore(tmp_path).metadata("id")
 
 
 def test_a_member_that_leaves_while_the_book_is_down_is_closed(tmp_path: Path) -> None:

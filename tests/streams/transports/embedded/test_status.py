@@ -152,7 +152,7 @@ def test_a_local_broker_counts_only_with_our_topics(topics: tuple[str, ...], mon
     assert set(TELLTALE_TOPICS) <= {each.name for each in TOPICS}
     monkeypatch.setattr("quorum.cli.log_search._local_broker", _local_broker)
     refused = Mock(side_effect=lambda names, _: {name: TOPIC_ABSENT for name in names if name not in topics})
-    monkeypatch.setattr("quorum.streams.transports.kafka.cluster.Cluster.refused", refused)
+    monkeypatch.setattr("quorum.streams.transports.kafka.cluster.Cluster.topic_errors", refused)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         kafka = Kafka(bootstrap=f"127.0.0.1:{listener.getsockname()[1]}")
         monkeypatch.setattr("quorum.streams.transports.kafka.settings.kafka_from", lambda: kafka)

@@ -28,14 +28,14 @@ GENUINE = JournalFrame(partition_of("btc"), 0, pack([*map(encode, ENTRIES)]), fr
 
 
 def test_a_sequencers_record_gives_its_entries_and_position() -> None:
-    assert GENUINE.entries() == ENTRIES
+    assert GENUINE.records() == ENTRIES
     position, heads = GENUINE.heads() or (None, [])
     assert (position, [head.seq for head in heads]) == (POSITION, [6, 7])
 
 
 def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None:
     newer = GENUINE._replace(value=GENUINE.value.replace(b"ClockTicked", b"Unheard"))
-    assert newer.entries() is None
+    assert newer.records() is None
     assert (newer.heads() or [None])[0] == POSITION
 
 
@@ -58,7 +58,7 @@ def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None
     ids=lambda _: "",
 )
 def test_a_record_whose_headers_and_value_disagree_is_no_entry(forged: JournalFrame) -> None:
-    assert (forged.entries(), forged.heads()) == (None, None)
+    assert (forged.records(), forged.heads()) == (None, None)
 
 
 @pytest.mark.parametrize("equity", [b"NaN", b"-Infinity", b"1E+999999"])

@@ -81,7 +81,7 @@ def name() -> str:
 
 
 def empty_log() -> Any:
-    return SimpleNamespace(publisher=lambda: Publisher(Kafka()), newest_of=lambda _: ())
+    return SimpleNamespace(publisher=lambda: Publisher(Kafka()), newest_in_streams=lambda _: ())
 
 
 def run(feed: Script, name: str, until: Callable[[FeedRunner], bool], **options: Any) -> FeedRunner:

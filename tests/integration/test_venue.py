@@ -183,8 +183,8 @@ def test_a_forged_copy_is_left_out_and_reported_once(kafka: Kafka) -> None:
     accepted = replace(sparse(OrderAccepted), book="real", key=SPOT.instrument)
     FencedLog(kafka, "real", "test", "secret").append([accepted])
     forger = Copier("test")
-    forger.note([replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)])
-    KafkaPublisher(kafka).publish(forger.take(time.time_ns()))
+    forger.queue([replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)])
+    KafkaPublisher(kafka).publish(forger.take_copies(time.time_ns()))
     assert FencedLog(kafka, "real", "test", "secret").read() == [accepted]
     _, report = FencedLog(kafka, "real", "test", "secret").read()
     assert isinstance(report, DifferenceFound)

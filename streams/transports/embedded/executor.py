@@ -61,11 +61,11 @@ class EmbeddedVenueExecutor(Executing):
         self._check = check
 
     def _check_account(self) -> None:
-        with self._standby.turn:
+        with self._standby.venue_lock:
             self._check()
 
     def _take_over(self) -> DriverLog:
-        return DriverLog(self._store, self._clock, self._name)
+        return DriverLog(self._store, self._clock, self._venue_name)
 
     def _halts(self) -> EmbeddedHalts:
         return EmbeddedHalts(self._store, self._event_log.deployment())

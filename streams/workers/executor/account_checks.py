@@ -44,19 +44,25 @@ class AccountFinding(NamedTuple):
     text: str
 
 
-def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: bool) -> AccountFinding:
-    return AccountFinding(subject, "ok", fact) if is_ok else AccountFinding(subject, otherwise, f"{fact}; {advice}")
+def _finding(subject: str, fact: str, failure_verdict: Verdict, advice: str, *, is_ok: bool) -> AccountFinding:
+    """Return a check's result: `ok` with the fact alone, or else `failure_verdict` with the advice added."""
+    if is_ok:
+        return AccountFinding(subject, "ok", fact)
+    return AccountFinding(subject, failure_verdict, f"{fact}; {advice}")
 
 
-def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[AccountFinding]:
-    """Run all checks of the account `name`. Raises VenueError."""
+def check_account(book: Book, venue_name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[AccountFinding]:
+    """Yield the result of each check of a book's account at one venue. Raises VenueError."""
     access = venue.access()
     markets = {market.instrument: market for market in venue.markets()}
     yield from check_access(access, cannot_withdraw=cannot_withdraw)
-    for each in venue.instruments:
-        yield from check_instrument(book, each, markets.get(each.id))
-    yield from check_holdings(book, name, venue, markets.values())
-    if (needed_s := book.basket_s(name)) > book.risk.max_order_delay_s:
+    for instrument in venue.instruments:
+        yield from check_instrument(book, instrument, markets.get(instrument.id))
+    yield from check_holdings(book, venue_name, venue, markets.values())
+
+    # Orders are sent one after the other, so the last entry of a full basket is sent this late.
+    needed_s = book.basket_s(venue_name)
+    if needed_s > book.risk.max_order_delay_s:
         text = f"if all instruments are entered at once, the last may expire; raise it to {needed_s}"
         yield AccountFinding("risk.max_order_delay_s", "warning", text)
 
@@ -81,147 +87,215 @@ def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[AccountFi
         yield AccountFinding("key", "warning", "the venue does not say whether it may trade; the first order will show")
     else:
         fact = "may trade" if access.can_trade else "may not trade"
-        yield _found("key", fact, "unsafe", "allow it at the venue", is_ok=access.can_trade)
+        yield _finding("key", fact, "unsafe", "allow it at the venue", is_ok=access.can_trade)
+
+    # A leaked key that can withdraw would lose the whole account.
     if access.can_withdraw is None:
         advice = "make sure on its website that it cannot, then add --key-cannot-withdraw"
-        yield _found("key", "the venue does not say whether it can withdraw", "unsafe", advice, is_ok=cannot_withdraw)
+        yield _finding("key", "the venue does not say whether it can withdraw", "unsafe", advice, is_ok=cannot_withdraw)
     else:
         fact = "can withdraw funds" if access.can_withdraw else "cannot withdraw"
-        yield _found("key", fact, "unsafe", "create one that can only trade", is_ok=not access.can_withdraw)
-    skew = access.clock_skew_ms
-    fact = "the venue does not tell its time" if skew is None else f"{skew:+} ms from the venue's"
-    yield _found("clock", fact, "warning", "check NTP", is_ok=skew is not None and abs(skew) <= MAX_SKEW_MS)
+        yield _finding("key", fact, "unsafe", "create one that can only trade", is_ok=not access.can_withdraw)
+
+    skew_ms = access.clock_skew_ms
+    fact = "the venue does not tell its time" if skew_ms is None else f"{skew_ms:+} ms from the venue's"
+    yield _finding("clock", fact, "warning", "check NTP", is_ok=skew_ms is not None and abs(skew_ms) <= MAX_SKEW_MS)
+
     for problem in access.problems:
         yield AccountFinding("account", "unsafe", problem)
 
 
-def _check_market(ours: Instrument, market: Market) -> Iterator[AccountFinding]:
+def _check_market(instrument: Instrument, market: Market) -> Iterator[AccountFinding]:
+    """Check that the book's description of an instrument fits the venue's rules for it."""
     kind = "spot" if market.kind == "margin" else market.kind
+
+    # Each rule is a setting, its value at the venue, whether the two fit, and the verdict if they do not.
+    # The book's steps may be coarser than the venue's, as long as they are multiples.
     rules: tuple[tuple[str, object, bool, Verdict], ...] = (
-        ("kind", kind, ours.kind == kind, "warning" if market.kind == "margin" else "failed"),
-        ("multiplier", market.multiplier, ours.multiplier == market.multiplier, "unsafe"),
-        ("lot_size", market.lot_size, not ours.lot_size % market.lot_size, "failed"),
-        ("tick_size", market.tick_size, ours.tick_size is not None and not ours.tick_size % market.tick_size, "failed"),
-        ("min_notional", market.min_notional, ours.min_notional >= market.min_notional, "failed"),
+        ("kind", kind, instrument.kind == kind, "warning" if market.kind == "margin" else "failed"),
+        ("multiplier", market.multiplier, instrument.multiplier == market.multiplier, "unsafe"),
+        ("lot_size", market.lot_size, not instrument.lot_size % market.lot_size, "failed"),
+        (
+            "tick_size",
+            market.tick_size,
+            instrument.tick_size is not None and not instrument.tick_size % market.tick_size,
+            "failed",
+        ),
+        ("min_notional", market.min_notional, instrument.min_notional >= market.min_notional, "failed"),
     )
-    for setting, theirs, fits, otherwise in rules:
-        fact = f"{setting} is {_shown(getattr(ours, setting))}, at the venue {_shown(theirs)}"
-        yield _found(ours.id, fact, otherwise, "use the venue's", is_ok=fits)
+    for setting, venue_value, is_ok, failure_verdict in rules:
+        fact = f"{setting} is {_format_value(getattr(instrument, setting))}, at the venue {_format_value(venue_value)}"
+        yield _finding(instrument.id, fact, failure_verdict, "use the venue's", is_ok=is_ok)
+
     if market.kind == "spot":
-        yield _found(ours.id, "cannot be sold short", "failed", "set `shortable: false`", is_ok=not ours.shortable)
+        yield _finding(
+            instrument.id, "cannot be sold short", "failed", "set `shortable: false`", is_ok=not instrument.shortable
+        )
     if not market.has_stops:
         yield AccountFinding(
-            ours.id, "warning", "stops cannot rest at this venue; they work only while the executor runs"
+            instrument.id, "warning", "stops cannot rest at this venue; they work only while the executor runs"
         )
 
 
 def _check_costs(book: Book, market: Market) -> Iterator[AccountFinding]:
+    """Check that the market is quoted in the book's currency, and that the book does not understate its fees."""
     if market.quote != book.currency:
+        # One kind of dollar is worth about as much as another, so such a mismatch is only a warning.
         verdict: Verdict = "warning" if {market.quote, book.currency} <= DOLLARS else "unsafe"
         yield AccountFinding(
             market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that"
         )
+
     for setting in ("maker_bps", "taker_bps"):
-        ours = Decimal(str(getattr(book.venue.at(market.instrument), setting)))
-        theirs = getattr(market, setting)
-        fact = f"{setting} is {_shown(ours)}, at the venue {_shown(theirs)}"
+        book_bps = Decimal(str(getattr(book.venue.at(market.instrument), setting)))
+        venue_bps = getattr(market, setting)
+        fact = f"{setting} is {_format_value(book_bps)}, at the venue {_format_value(venue_bps)}"
         advice = "backtests may look too good"
-        yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)
+        yield _finding(
+            market.instrument, fact, "warning", advice, is_ok=venue_bps is not None and book_bps >= venue_bps
+        )
 
 
-def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[AccountFinding]:
+def check_holdings(book: Book, venue_name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[AccountFinding]:
     """Check the account's balances, holdings and open orders against the book.
 
     The book's log is not read, so only an order at the venue can show that the book has traded before.
     """
     holdings = venue.holdings()
-    account = book.accounts[name]
+    account = book.accounts[venue_name]
     markets = [market for market in markets if market.status == "trading"]
+
     for currency in sorted({market.quote for market in markets}):
         balance = holdings.balances.get(currency, Decimal(0))
-        fact = f"{_shown(balance)} {currency}, the book's cash at its start is {_shown(book.cash)}"
-        yield _found("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
+        fact = f"{_format_value(balance)} {currency}, the book's cash at its start is {_format_value(book.cash)}"
+        yield _finding("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
+
     for market in markets:
-        id = market.instrument
+        instrument_id = market.instrument
         orders = venue.open_orders(market.instrument)
-        own = sum(sealed(book.name, order.id) == order.id for order in orders)
-        yield AccountFinding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
-        held = holdings.positions.get(id, Decimal(0))
-        is_declared = abs(held) - covered(account.other_holdings.get(id, Decimal(0)), held) < market.lot_size
+
+        # The ids of the book's orders carry a seal, so sealing one again leaves it unchanged.
+        book_order_count = sum(sealed(book.name, order.id) == order.id for order in orders)
+        yield AccountFinding(
+            instrument_id,
+            "ok",
+            f"open orders: {book_order_count} of the book, {len(orders) - book_order_count} of others",
+        )
+
+        # A position that is neither declared nor the book's would be taken for a difference.
+        position = holdings.positions.get(instrument_id, Decimal(0))
+        is_declared = (
+            abs(position) - covered(account.other_holdings.get(instrument_id, Decimal(0)), position) < market.lot_size
+        )
         advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"
-        yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_declared or bool(own))
-        lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(id).ask
-        least = max(lot_value, market.min_notional)
-        fits = least <= min(account.max_order_notional, account.max_position_notional)
-        yield _found(id, f"the smallest order is worth {least:,.2f}", "failed", "raise the limits", is_ok=fits)
+        yield _finding(
+            instrument_id,
+            f"the account holds {_format_value(position)}",
+            "warning",
+            advice,
+            is_ok=is_declared or bool(book_order_count),
+        )
+
+        lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(instrument_id).ask
+        smallest_order_value = max(lot_value, market.min_notional)
+        fits_limits = smallest_order_value <= min(account.max_order_notional, account.max_position_notional)
+        yield _finding(
+            instrument_id,
+            f"the smallest order is worth {smallest_order_value:,.2f}",
+            "failed",
+            "raise the limits",
+            is_ok=fits_limits,
+        )
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     return f"{value.normalize():f}" if isinstance(value, Decimal) else str(value or "unknown")
 
 
-def disagreement(file: Book, name: str, registry: Registry) -> str:
-    """Return why an executor for the account `name` must not start with the settings `file`; empty if it may.
+def disagreement(file_book: Book, venue_name: str, registry: Registry) -> str:
+    """Return why an executor at this venue must not start with the settings `file_book`; empty if it may.
 
     The book must be running with real accounts, agree with the file on this account and its instruments, and not
     conflict with an earlier book over the account.
     """
-    running = next((book for book in registry.books if book.name == file.name), None)
-    if running is None:
-        return f"no book {file.name} is running; start it with `quorum live` or `quorum books apply`"
-    if not running.accounts:
-        return f"the running book {file.name} trades on paper; give the book with the account a new name"
-    if _terms(running, name) != _terms(with_venue_calendars(file, running), name):
+    running_book = next((book for book in registry.books if book.name == file_book.name), None)
+    if running_book is None:
+        return f"no book {file_book.name} is running; start it with `quorum live` or `quorum books apply`"
+    if not running_book.accounts:
+        return f"the running book {file_book.name} trades on paper; give the book with the account a new name"
+    if _execution_settings(running_book, venue_name) != _execution_settings(
+        with_venue_calendars(file_book, running_book), venue_name
+    ):
         return (
-            f"the file and the running book {file.name} differ in the account or instruments at {name}; see"
+            f"the file and the running book {file_book.name} differ in the account or instruments at {venue_name}; see"
             " `quorum books apply --dry-run`, apply the file, and start the executor with it"
         )
-    began = registry.started_at  # a later book must not keep the first one's executor from restarting
-    return sharing_refusal(running, [book for book in registry.books if began(book.name) <= began(file.name)])
+
+    # Only earlier books count: a later one must not keep the first one's executor from restarting.
+    started_at = registry.started_at(file_book.name)
+    earlier_books = [book for book in registry.books if registry.started_at(book.name) <= started_at]
+    return sharing_refusal(running_book, earlier_books)
 
 
-def _terms(book: Book, name: str) -> object:
-    account = book.accounts.get(name)
-    instruments = {each.id: replace(each, closing=False) for each in instruments_at(book, name)}
-    return account and (account.name, account.testnet, account.contracts), book.currency, instruments
+def _execution_settings(book: Book, venue_name: str) -> object:
+    """Return, for comparison, the settings on which a venue's executor and the running book must agree."""
+    account = book.accounts.get(venue_name)
+    instruments = {instrument.id: replace(instrument, closing=False) for instrument in instruments_at(book, venue_name)}
+    account_identity = (account.name, account.testnet, account.contracts) if account else None
+    return account_identity, book.currency, instruments
 
 
-def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> tuple[list[str], bool]:
+def reconciliation(book: Book, venue_name: str, venue: Venue, event_log: EventLog) -> tuple[list[str], bool]:
     """Compare a book's log with its account. Return remarks with advice, and whether the two agree."""
-    account = book.accounts[name]
+    account = book.accounts[venue_name]
     events, orphans = event_log.executions(book.name)
-    differences, missed = compare(book.name, account, venue, events, time.time_ns)
-    state = restore(book.name, account, venue.instruments, venue.markets(), [*events, *missed])
-    unbooked = list(filter(None, map(_unbooked, missed)))
+
+    # Work out what a running executor would find and book, without writing anything.
+    differences, missed_events = compare(book.name, account, venue, events, time.time_ns)
+    state = restore(book.name, account, venue.instruments, venue.markets(), [*events, *missed_events])
+    unbooked = list(filter(None, map(_describe_unbooked, missed_events)))
+
     remarks = []
-    for key, inst in state.instruments.items():
-        if (quantity := unprotected(inst)) and not inst.has_lost_orders:  # a lost stop may well rest
-            remarks.append(f"warning: no stop rests at the venue for {quantity:f} {key}")
-    remarks += (f"{each.kind}, {each.instrument}: {each.text}\n  what to do: {each.advice}" for each in differences)
-    remarks += (f"{each.about}, {each.key}: {each.text}\n  what to do: {each.advice}" for each in orphans)
+    for instrument_id, instrument in state.instruments.items():
+        if (quantity := unprotected(instrument)) and not instrument.has_lost_orders:  # a lost stop may well rest
+            remarks.append(f"warning: no stop rests at the venue for {quantity:f} {instrument_id}")
+    remarks += (
+        f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}"
+        for difference in differences
+    )
+    remarks += (f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}" for orphan in orphans)
     remarks += (f"not booked: {text}\n  what to do: let the executor run; it books this" for text in unbooked)
-    held = total(inst.position.copy_abs() for inst in state.instruments.values())
-    if not unbooked and (remark := _desk_difference(book, name, held, event_log)):
+
+    # The desk's positions can be compared only once all fills are booked.
+    gross_quantity = total(instrument.position.copy_abs() for instrument in state.instruments.values())
+    if not unbooked and (remark := _desk_difference(book, venue_name, gross_quantity, event_log)):
         return [*remarks, remark], False
-    return remarks, not (any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked)
+
+    has_serious_difference = any(difference.halts or difference.kind == "market" for difference in differences)
+    return remarks, not (has_serious_difference or orphans or unbooked)
 
 
-def _desk_difference(book: Book, name: str, held: Decimal, event_log: EventLog) -> str:
-    """Describe how the desk's positions differ from the executor's, whose absolute quantities add up to `held`.
+def _desk_difference(book: Book, venue_name: str, executor_total: Decimal, event_log: EventLog) -> str:
+    """Return how the desk's positions differ from the executor's, or an empty string if they agree.
 
-    An executor's login can read only the desk's total, so with several accounts this finds only one that is too low.
+    An executor's login can read only the sum of the desk's absolute quantities, so sums are compared.
     """
-    progress = (each for block in event_log.newest(PROGRESS, book.name) for each in reversed(block))
-    booked = next((x.gross_quantity for x in progress if isinstance(x, JournalProcessed) and x.key == book.name), None)
-    if booked is None or booked == held or (booked > held and len(book.accounts) > 1):
+    newest_first = (event for block in event_log.newest(PROGRESS, book.name) for event in reversed(block))
+    desk_reports = (event for event in newest_first if isinstance(event, JournalProcessed) and event.key == book.name)
+    desk_total = next((report.gross_quantity for report in desk_reports), None)
+    if desk_total is None or desk_total == executor_total:
         return ""
+    if desk_total > executor_total and len(book.accounts) > 1:  # the rest may be in the other accounts
+        return ""
+
     return (
-        f"position: the desk's quantities add up to {_shown(booked)}, but the fills at {name} to {_shown(held)}\n"
+        f"position: the desk's quantities add up to {_format_value(desk_total)}, "
+        f"but the fills at {venue_name} to {_format_value(executor_total)}\n"
         "  what to do: let the desk catch up; if this lasts, do not resume, and see docs/runbook.md#lost-topic"
     )
 
 
-def _unbooked(event: Event) -> str:
+def _describe_unbooked(event: Event) -> str:
     """Describe an event that would change the book's position or cash; return an empty string for any other."""
     match event:
         case OrderFilled():

@@ -58,48 +58,50 @@ class Standby(WorkerService):
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
         self._venue = venue
         self._clock = clock
-        self.turn = threading.Semaphore()
+        self.venue_lock = threading.Semaphore()
         """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
         self.unsent: Sequence[m.Command] = ()
         """What the driver will send once the log has answered."""
         self.is_stopping = False
         """Whether the process is about to end, so that entries whose fills would need a stop are canceled."""
-        self._state: ExecutorState | None = None
-        self._copy: ExecutorState | None = None
-        self._starts_at = NEVER
-        self._sent: list[m.Command] = []
+        self._driver_state: ExecutorState | None = None
+        self._state_copy: ExecutorState | None = None
+        self._takes_over_at = NEVER
+        self._unlogged_changes: list[m.Command] = []
         """Its changes that the venue has not refused, and that no driver knows of."""
 
     @contextmanager
-    def relieved(self, state: ExecutorState) -> Iterator[bool]:
+    def suspended(self, state: ExecutorState) -> Iterator[bool]:
         """Suspend the standby during the block, so that only the driver calls the venue.
 
         Yield whether the standby has placed or canceled an order since the previous such block.
         """
-        self._starts_at = NEVER
-        with self.turn:
-            sent = self._sent
-            self._sent = []
-            self._state = state
-            self._copy = None
+        self._takes_over_at = NEVER
+        with self.venue_lock:
+            changes = self._unlogged_changes
+            self._unlogged_changes = []
+            self._driver_state = state
+            self._state_copy = None
             self.unsent = ()
-            if sent:
-                unlogged.suspect(state, sent)
-            yield bool(sent)
-            self._starts_at = self._clock() + PATIENCE_NS
+            if changes:  # the driver must find out at the venue what became of them
+                unlogged.suspect(state, changes)
+            yield bool(changes)
+
+            # If the driver is not back in time, it is held up by the log.
+            self._takes_over_at = self._clock() + PATIENCE_NS
 
     @property
     def is_needed(self) -> bool:
         """Whether the standby is managing stops now. A restarted process could not do so until the log is reachable."""
-        return self._copy is not None
+        return self._state_copy is not None
 
     def unsafe_to_leave(self) -> list[str]:
         """Return the instruments that have no stop, or could end up without one if the executor quit now.
 
         Orders that the standby has placed without the log are taken into account.
         """
-        with self.turn:
-            state = self._copy or self._state
+        with self.venue_lock:
+            state = self._state_copy or self._driver_state
             return unsafe_to_leave(state) if state else []
 
     def turns(self) -> Turns:
@@ -107,7 +109,7 @@ class Standby(WorkerService):
             while True:
                 yield 0 if self.work() else IDLE_S
         finally:
-            self._copy = None  # a crash may have left it half changed
+            self._state_copy = None  # a crash may have left it half changed
 
     def supervised(self, health: Health, stopping: threading.Event) -> None:
         """Work until `stopping` is set. After a crash, report it and start again from the driver's state."""
@@ -118,29 +120,29 @@ class Standby(WorkerService):
 
         Return False if no call is due.
         """
-        with self.turn:
-            if self._state is None or self._clock() < self._starts_at:
+        with self.venue_lock:
+            if self._driver_state is None or self._clock() < self._takes_over_at:
                 return False
 
             # The standby works on a copy of the state and drops its events, since they cannot be logged.
-            if self._copy is None and unlogged.is_needed(self._state):
-                self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent, self._sent)
-            copy = self._copy
-            if copy is None:
+            if self._state_copy is None and unlogged.is_needed(self._driver_state):
+                self._state_copy = unlogged.cut_off(deepcopy(self._driver_state), self.unsent, self._unlogged_changes)
+            state = self._state_copy
+            if state is None:
                 return False
-            copy.is_stopping = self.is_stopping
+            state.is_stopping = self.is_stopping
 
-            _, _, commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))
+            _, _, commands = step(state, m.Tick(self._clock(), self._venue.pushed()))
             for command in commands:
                 is_change = isinstance(command, m.Change)
                 if is_change:
-                    self._sent.append(command)  # even if the call crashes
-                result = _attempt(copy.book, self._venue, command)
+                    self._unlogged_changes.append(command)  # even if the call crashes
+                result = _try_call(state.book, self._venue, command)
                 if isinstance(result, Refusal) and result.kind != "duplicate":
-                    self._sent.pop()
+                    self._unlogged_changes.pop()  # nothing has changed at the venue
                 if is_change:
-                    _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
-                step(copy, _answer(self._clock(), command, result))
+                    _logger.warning("%s: sent while the log does not answer: %s: %s", state.book, command, result)
+                step(state, _as_venue_answer(self._clock(), command, result))
             return bool(commands)
 
 
@@ -162,7 +164,7 @@ class Driver:
         self._clock = clock
         self.standby = standby or Standby(venue, clock)
 
-        with self.standby.turn:
+        with self.standby.venue_lock:
             markets = venue.markets()
         if isinstance(log, CachingLog):
             self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
@@ -178,30 +180,33 @@ class Driver:
 
         Repeats and other venues' orders are ignored.
         """
-        with self.standby.turn:
+        with self.standby.venue_lock:
             step(self.state, request)
 
     def work(self) -> bool:
         """Make the most urgent call to the venue. Return False if none is due; call again within a second."""
-        with self.standby.relieved(self.state):
+        with self.standby.suspended(self.state):
             _, events, commands = step(self.state, m.Tick(self._clock(), self._venue.pushed()))
             self.standby.unsent = commands
         self._write(events)  # they must be durable before the command reaches the venue
 
         for command in commands:
-            with self.standby.relieved(self.state) as is_outdated:
+            with self.standby.suspended(self.state) as is_outdated:
+                # The standby may have changed the stops since this command was decided, so it must be decided again.
                 if is_outdated and isinstance(command, m.Place | m.Amend):
                     result: object = Refusal(kind="late", reason="stops have changed while the log did not answer")
                 else:
-                    result = _attempt(self.state.book, self._venue, command)
+                    result = _try_call(self.state.book, self._venue, command)
+
                 if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):  # that has its alert
                     self.failure = str(result)
                     self.failed_at = self._clock()
-                _, events, _ = step(self.state, _answer(self._clock(), command, result))
+                _, events, _ = step(self.state, _as_venue_answer(self._clock(), command, result))
             self._write(events)
         return bool(commands)
 
     def _write(self, events: Sequence[Event]) -> None:
+        """Append events to the log durably, and warn of any difference between book and venue among them."""
         if events:
             self._log.append(events)
         for event in events:
@@ -209,7 +214,7 @@ class Driver:
                 _logger.warning("%s: %s. %s", event.key, event.text, event.advice)
 
 
-def _attempt(book: str, venue: Venue, command: m.Command) -> object:
+def _try_call(book: str, venue: Venue, command: m.Command) -> object:
     """Return the result of a call, or its VenueError."""
     try:
         return _call(venue, command)
@@ -218,7 +223,7 @@ def _attempt(book: str, venue: Venue, command: m.Command) -> object:
         return error
 
 
-def _answer(now: int, command: m.Command, result: object) -> m.VenueAnswer:
+def _as_venue_answer(now: int, command: m.Command, result: object) -> m.VenueAnswer:
     """Wrap a call's result as an input of the executor. An error becomes a `VenueFailure`."""
     if isinstance(result, IncompleteError):
         result = m.VenueFailure(str(result), tuple(result.trades))
@@ -239,17 +244,17 @@ def compare(
     state = restore(book, account, venue.instruments, venue.markets(), history)
     state.is_read_only = True
 
-    missed: list[Event] = []
+    missed_events: list[Event] = []
     now = clock()  # time stands still, so that no poll falls due twice
     while True:
         state, events, commands = step(state, m.Tick(now))
-        missed += events
+        missed_events += events
         if not commands:
-            return list(state.differences), missed
+            return list(state.differences), missed_events
         for command in commands:
             result = _call(venue, command)
             _, events, _ = step(state, m.VenueAnswer(now, command, result))
-            missed += events
+            missed_events += events
 
 
 def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # one per method of the port

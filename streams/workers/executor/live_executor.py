@@ -22,7 +22,7 @@ from quorum.agents.executor.entries import exposed
 from quorum.agents.executor.messages import BookPause, Halt, Kill
 from quorum.agents.executor.protection import blocked_by
 from quorum.agents.executor.reconcile import unfinished
-from quorum.agents.executor.state import RECONCILE_NS
+from quorum.agents.executor.state import RECONCILE_NS, ExecutorState
 from quorum.agents.policy.authority import MAX_AGE_NS, Authority
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.connectors.venues.protocol import Venue
@@ -112,9 +112,10 @@ def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool
     return not stopping.is_set()
 
 
-def turn(driver: Driver, orders: OrderSource) -> None:
+def work_and_take_orders(driver: Driver, orders: OrderSource) -> None:
     """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
-    for request in orders.poll(0 if driver.work() else IDLE_S):
+    has_called_venue = driver.work()
+    for request in orders.poll(0 if has_called_venue else IDLE_S):
         driver.submit(request)
 
 
@@ -128,8 +129,10 @@ def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> 
     for entry in entries:
         log.warning("%s: canceling an entry, which could fill without a stop", entry.request.instrument)
 
-    while (unsafe_to_leave(state) or not all(entry.is_ended for entry in entries)) and clock() < deadline:
-        turn(driver, orders)
+    while unsafe_to_leave(state) or not all(entry.is_ended for entry in entries):
+        if clock() >= deadline:
+            return
+        work_and_take_orders(driver, orders)
 
 
 class OrderSource(Protocol):
@@ -172,15 +175,19 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
         return None
 
     sent_at = min(now, written_at)
+
+    # These are the desk's own checks of a command: its age, its addressee and its signature.
     is_recent = sent_at - MAX_AGE_NS <= command.occurred_at <= sent_at + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
     is_obeyed = is_recent and is_for_here and not Authority().why_refused(book, replace(command, observed_at=sent_at))
     if not is_obeyed:
         return None
 
-    at = min(command.occurred_at, now)
+    halted_at = min(command.occurred_at, now)
     is_old = command.occurred_at < now - MAX_AGE_NS
-    return BookPause(at) if isinstance(command, BookPaused) or is_old else Kill(at)
+    if isinstance(command, BookPaused) or is_old:
+        return BookPause(halted_at)
+    return Kill(halted_at)
 
 
 class Executing(WorkerService):
@@ -193,19 +200,19 @@ class Executing(WorkerService):
         self._clock = clock
         self._event_log = event_log
         self._book = book
-        self._name = name
+        self._venue_name = name
         self._venue = venue
         self._health = health
         self._registry = Registry(event_log)
         self._standby = Standby(venue, clock)
-        self._id = secrets.token_hex(8)
+        self._process_id = secrets.token_hex(8)
         """Tells this process's reports from those of others."""
         self._problem = "starting"
-        self._reported_at: float | None = None
-        self._counted_at = 0
-        """Time of the inventory that it has last reported."""
+        self._reported_at_s: float | None = None
+        self._reported_count_at = 0
+        """The time of the count of the account's holdings that was last reported."""
         self._silent_s = 0
-        self._vetted: dict[str, tuple[Market, str, int]] = {}
+        self._instrument_checks: dict[str, tuple[Market, str, int]] = {}
         """By instrument: the rules that were last checked, what ruled out entries, and when."""
         health.starting(PART)
         health.probe("account", self._why_not_ready)
@@ -221,41 +228,46 @@ class Executing(WorkerService):
         with closing(self._registry) as registry, Threads() as threads:
             if not await_book(registry, self._book.name, stopping):
                 return
-            if reason := disagreement(self._book, self._name, registry):
+            if reason := disagreement(self._book, self._venue_name, registry):
                 raise BookError(reason)
 
-            Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
+            Threads().start("watchdog", Probe(self._exit_if_hung, 1).run, stopping)
             threads.start("standby", partial(self._standby.supervised, self._health))
-            threads.start("pushes", partial(self._venue.listen, self._standby.turn))
-            leaving = Threads()
-            leaving.start("wind-down", self._await_safety, stopping)
+            threads.start("pushes", partial(self._venue.listen, self._standby.venue_lock))
+            wind_down_thread = Threads()
+            wind_down_thread.start("wind-down", self._wind_down_standby, stopping)
 
             # After a failure of the log or the venue, the executor starts over from the log.
             work = partial(super().run, stopping)
-            only = (*self._event_log.errors, VenueError)
+            retried_errors = (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
-            restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
+            restart_on_failure(
+                explain, self._health, PART, work, stopping, only=retried_errors, on_failure=self._on_failure
+            )
 
-            leaving.stop("wind-down")  # sets `stopping`
-            if danger := self._danger():
-                raise UnprotectedError(danger)
+            wind_down_thread.stop("wind-down")  # sets `stopping`
+            if warning := self._missing_stops_warning():
+                raise UnprotectedError(warning)
 
-    def _await_safety(self, stopping: threading.Event) -> None:
+    def _wind_down_standby(self, stopping: threading.Event) -> None:
         """Have the standby wind down too, and log the result in time: a call to the log may outlast the process."""
         stopping.wait()
         self._standby.is_stopping = True
 
         deadline = time.monotonic_ns() + WIND_DOWN_NS
-        danger = self._danger()
-        while danger and time.monotonic_ns() < deadline:
+        warning = self._missing_stops_warning()
+        while warning and time.monotonic_ns() < deadline:
             time.sleep(IDLE_S)
-            danger = self._danger()
-        if danger:
-            log.warning(danger)
+            warning = self._missing_stops_warning()
+        if warning:
+            log.warning(warning)
 
-    def _danger(self) -> str:
-        names = ", ".join(self._standby.unsafe_to_leave())
-        return names and f"{names}: a position or a resting entry may be WITHOUT A STOP; check it at the venue"
+    def _missing_stops_warning(self) -> str:
+        """Return a warning that names the instruments which may lack a stop, or an empty string if none does."""
+        instrument_ids = ", ".join(self._standby.unsafe_to_leave())
+        if not instrument_ids:
+            return ""
+        return f"{instrument_ids}: a position or a resting entry may be WITHOUT A STOP; check it at the venue"
 
     @abstractmethod
     def _take_over(self) -> OwnLog:
@@ -277,14 +289,16 @@ class Executing(WorkerService):
         """Fence off earlier executors, rebuild the state from the log, and execute until the book is retired."""
         self._silent_s = 0
         book = self._book.name
-        fenced = self._take_over()
-        self._report(fenced, self._problem)
+        fenced_log = self._take_over()
+        self._report(fenced_log, self._problem)
         self._check_account()
-        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
+        driver = Driver(
+            book, self._book.accounts[self._venue_name], self._venue, fenced_log, self._clock, self._standby
+        )
         self._health.running(PART)
 
-        with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts:
-            self._follow_settings(driver)
+        with closing(fenced_log.new_orders()) as orders, closing(self._halts()) as halts:
+            self._apply_running_settings(driver)
             while True:
                 try:
                     yield 0
@@ -293,100 +307,108 @@ class Executing(WorkerService):
 
                 # New settings, pauses and kills take effect before the next call to the venue.
                 if self._registry.refresh():
-                    self._follow_settings(driver)
+                    self._apply_running_settings(driver)
                 if book in self._registry.retired:
                     log.info("exiting: the book has been retired", extra={"book": book})
                     return
-                self._vet_instruments(driver)
+                self._update_entry_bans(driver)
                 for halt in halts.poll(self._running_book(), self._clock()):
                     driver.submit(halt)
 
                 # The report is a heartbeat, which is sent early if it has news.
                 problem = _problem_of(driver) or driver.state.entry_ban
-                has_news = problem != self._problem or driver.state.inventory.at != self._counted_at
+                has_news = problem != self._problem or driver.state.inventory.at != self._reported_count_at
                 if self._report_age_s() >= REPORT_S or has_news:
-                    self._report(fenced, problem, driver)
-                    RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
-                    DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
+                    self._report(fenced_log, problem, driver)
+                    RECONCILED.labels(book, self._venue_name).set(driver.state.reconciled_at / NS_PER_S)
+                    DIFFERENCES.labels(book, self._venue_name).set(len(driver.state.differences))
 
-                turn(driver, orders)
+                work_and_take_orders(driver, orders)
             wind_down(driver, orders, time.monotonic_ns)
-        self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
+        self._report(fenced_log, "stopped; only orders that rest at the venue protect its positions")
 
-    def _follow_settings(self, driver: Driver) -> None:
+    def _apply_running_settings(self, driver: Driver) -> None:
         """Take from the running book what makes the executor more careful, and nothing else."""
-        driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
-        own = self._book.accounts[self._name]
-        driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
+        driver.state.entry_ban = disagreement(self._book, self._venue_name, self._registry)
+        file_account = self._book.accounts[self._venue_name]
+        driver.state.account = file_account.tightened(self._running_book().accounts.get(self._venue_name, file_account))
 
         # If the file and the running book differ on trading hours, the executor watches prices around the clock.
-        in_file = _calendars_by_id(with_venue_calendars(self._book, self._running_book()))
-        running = _calendars_by_id(self._running_book())
-        for key, instrument in driver.state.instruments.items():
-            instrument.calendar = running.get(key) if running.get(key) is in_file.get(key) else None
+        file_calendars = _calendars_by_id(with_venue_calendars(self._book, self._running_book()))
+        running_calendars = _calendars_by_id(self._running_book())
+        for instrument_id, instrument in driver.state.instruments.items():
+            calendar = running_calendars.get(instrument_id)
+            instrument.calendar = calendar if calendar is file_calendars.get(instrument_id) else None
 
     def _running_book(self) -> Book:
-        return next((each for each in self._registry.books if each.name == self._book.name), self._book)
+        return next((book for book in self._registry.books if book.name == self._book.name), self._book)
 
-    def _vet_instruments(self, driver: Driver) -> None:
+    def _update_entry_bans(self, driver: Driver) -> None:
         """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
         for instrument in self._venue.instruments:
             traded = driver.state.instruments[instrument.id]
             now = self._clock()
-            market, ban, vetted_at = self._vetted.get(instrument.id, (None, "", 0))
+            checked_market, ban, checked_at = self._instrument_checks.get(instrument.id, (None, "", 0))
 
             # The check is repeated when the venue's rules change, and every minute while entries are banned.
-            is_due = market != traded.market or (ban and now - vetted_at > RECONCILE_NS)
+            is_due = checked_market != traded.market or (ban and now - checked_at > RECONCILE_NS)
             if traded.is_listed and is_due:
-                ban = self._objection(instrument, traded.market)
-                self._vetted[instrument.id] = traded.market, ban, now
+                ban = self._prepare_instrument(instrument, traded.market)
+                self._instrument_checks[instrument.id] = traded.market, ban, now
             traded.entry_ban = ban
 
-    def _objection(self, instrument: Instrument, market: Market) -> str:
+    def _prepare_instrument(self, instrument: Instrument, market: Market) -> str:
         """Check an instrument and set its leverage. Return why entries are ruled out, or an empty string."""
-        findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
+        findings = [finding for finding in check_instrument(self._book, instrument, market) if finding.verdict != "ok"]
         for subject, _, text in findings:
             log.warning("%s: %s", subject, text)
 
         try:
-            with self._standby.turn:
+            with self._standby.venue_lock:
                 self._venue.prepare(instrument)
         except VenueError as error:
             return f"leverage and margin mode cannot be set: {error}"
-        return next((each.text for each in findings if each.verdict == "unsafe"), "")
+        return next((finding.text for finding in findings if finding.verdict == "unsafe"), "")
 
-    def _report(self, fenced: OwnLog, problem: str, driver: Driver | None = None) -> None:
+    def _report(self, fenced_log: OwnLog, problem: str, driver: Driver | None = None) -> None:
         """Write a heartbeat to the log, with the present problem and what the driver has last seen at the venue."""
         book = self._book.name
         now = self._clock()
         text = printable(problem)[:MAX_NOTE_CHARS]
-        fields: dict[str, object] = {"venue": self._name, "cause": self._id, "problem": text}
+        fields: dict[str, object] = {"venue": self._venue_name, "cause": self._process_id, "problem": text}
         if driver:
-            seen = driver.state.inventory
-            fields |= {"counted_at": seen.at, "left": _listed(seen.books), "others": _listed(seen.others)}
-            self._counted_at = seen.at
+            inventory = driver.state.inventory
+            fields |= {
+                "counted_at": inventory.at,
+                "left": _join_within_limit(inventory.books),
+                "others": _join_within_limit(inventory.others),
+            }
+            self._reported_count_at = inventory.at
         if driver and problem:
             fields |= {
                 "has_difference": problem == _difference_of(driver),
                 "only_bans_entries": not _problem_of(driver),
             }
-        fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
+        fenced_log.report(derived_event(ExecutorReported, self._process_id, PART, now, book=book, at=now, **fields))
 
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")
         self._problem = problem
-        self._reported_at = time.monotonic()
+        self._reported_at_s = time.monotonic()
         self._silent_s = 0
 
     def _report_age_s(self) -> float:
-        return 0.0 if self._reported_at is None else time.monotonic() - self._reported_at
+        return 0.0 if self._reported_at_s is None else time.monotonic() - self._reported_at_s
 
     def _why_not_ready(self) -> str:
         is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
         return self._problem or ("a call to the log or the venue hangs" if is_silent else "")
 
-    def _count_silence(self) -> str:
-        """End a hung process. Seconds are counted, not measured: being suspended is not hanging."""
+    def _exit_if_hung(self) -> str:
+        """Count one more second without a heartbeat, and end the process after `HUNG_S`. A probe calls this.
+
+        Seconds are counted, not measured, so that a machine that has slept is not taken for hung.
+        """
         self._silent_s += 1
         if self._silent_s > HUNG_S:
             end_process("a call to the log or the venue hangs; exiting, so that a supervisor can restart the executor")
@@ -394,43 +416,52 @@ class Executing(WorkerService):
 
 
 def _calendars_by_id(book: Book) -> dict[str, Calendar | None]:
-    return {each.id: calendar for each, calendar in zip(book.instruments, calendars(book), strict=True)}
+    return {instrument.id: calendar for instrument, calendar in zip(book.instruments, calendars(book), strict=True)}
 
 
-def _listed(items: Sequence[str]) -> str:
+def _join_within_limit(items: Sequence[str]) -> str:
     return shorten(printable(", ".join(items)), MAX_NOTE_CHARS, placeholder=" and more")
 
 
 def _problem_of(driver: Driver) -> str:
     """Return why the driver cannot trade normally, or an empty string."""
     state = driver.state
-    active = (
-        (key, instrument) for key, instrument in state.instruments.items() if instrument.orders and instrument.is_listed
-    )
-    undone = ((key, unfinished(instrument)) for key, instrument in active)
-    first_undone = next((f"{key}: {text}; check it at the venue" for key, text in undone if text), "")
+    first_unfinished = _first_unfinished_work(state)
 
     # A failed call counts until the next reconciliation is complete.
     if driver.failed_at > state.reconciled_at:
-        return f"{first_undone} ({driver.failure})" if first_undone else driver.failure
+        return f"{first_unfinished} ({driver.failure})" if first_unfinished else driver.failure
     if not state.reconciled_at:
         return "comparing the book with the venue"
 
-    for key, instrument in state.instruments.items():
+    for instrument_id, instrument in state.instruments.items():
         # While the share count differs, the blocker may be the book's own stop, under a new id.
         if instrument.orders and instrument.blocker and instrument.count != "differs":
-            return f"{key}: {blocked_by(instrument.blocker)}; cancel it at the venue, and the executor carries on"
-    return _difference_of(driver) or first_undone
+            obstacle = blocked_by(instrument.blocker)
+            return f"{instrument_id}: {obstacle}; cancel it at the venue, and the executor carries on"
+    return _difference_of(driver) or first_unfinished
+
+
+def _first_unfinished_work(state: ExecutorState) -> str:
+    """Return what the executor has failed to get done in the first instrument with such work, or an empty string."""
+    for instrument_id, instrument in state.instruments.items():
+        if instrument.orders and instrument.is_listed and (text := unfinished(instrument)):
+            return f"{instrument_id}: {text}; check it at the venue"
+    return ""
 
 
 def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
-    for key, instrument in state.instruments.items():
-        if changed := share_count.reported(state, instrument):
-            return f"{key}: {changed.text}; see docs/runbook.md#changed-shares"
+    for instrument_id, instrument in state.instruments.items():
+        if share_change := share_count.reported(state, instrument):
+            return f"{instrument_id}: {share_change.text}; see docs/runbook.md#changed-shares"
 
-    # Until book and venue have first agreed, a difference counts at once.
-    found = (each for each in state.differences if each.halts)
-    lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
-    return next((f"{each.instrument}: {each.text}; run `quorum venue check --reconcile`" for each in lasting), "")
+    for difference in state.differences:
+        if not difference.halts:
+            continue
+
+        # Until book and venue have first agreed, a difference counts at once.
+        if difference in state.lasting or not state.instruments[difference.instrument].opened_at:
+            return f"{difference.instrument}: {difference.text}; run `quorum venue check --reconcile`"
+    return ""

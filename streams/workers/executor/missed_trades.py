@@ -44,7 +44,10 @@ class MissedTrade(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         """Raise ValueError if an amount is impossible."""
-        if not all(each.is_finite() and each > 0 for each in (self.quantity, self.price)) or not self.fee.is_finite():
+        if (
+            not all(amount.is_finite() and amount > 0 for amount in (self.quantity, self.price))
+            or not self.fee.is_finite()
+        ):
             raise ValueError("quantity and price must be positive, also for a sale, and the fee must be a number")
 
     @property
@@ -59,23 +62,27 @@ def read_statement(path: Path) -> list[MissedTrade]:
         rows = csv.reader(path.read_text("utf-8-sig").splitlines(), skipinitialspace=True)
     except (OSError, UnicodeError) as error:
         raise QuorumError(f"{path} cannot be read: {error}") from None
+
     columns = list(MissedTrade.__struct_fields__)
-    filled = ([cell.strip() for cell in row] for row in rows if "".join(row).strip())
-    if [name.lower() for name in next(filled, [])] != columns:
+    nonblank_rows = ([cell.strip() for cell in row] for row in rows if "".join(row).strip())
+    if [name.lower() for name in next(nonblank_rows, [])] != columns:
         raise QuorumError(f"{path}: the first line must be {','.join(columns)}, with commas")
+
     trades: dict[tuple[str, str], MissedTrade] = {}
-    for row in filled:
-        where = f"{path}, line {rows.line_num}"
+    for row in nonblank_rows:
+        location = f"{path}, line {rows.line_num}"
         if len(row) != len(columns):
-            raise QuorumError(f"{where} has {len(row)} values; write one for each of {','.join(columns)}")
+            raise QuorumError(f"{location} has {len(row)} values; write one for each of {','.join(columns)}")
         try:
             trade = msgspec.convert(dict(zip(columns, row, strict=True)), MissedTrade)
         except msgspec.ValidationError as error:
             raise QuorumError(
-                f"{where}: {error}; write a row like 71,ORDER,2026-03-02T23:41:07-05:00,2,99.5,1"
+                f"{location}: {error}; write a row like 71,ORDER,2026-03-02T23:41:07-05:00,2,99.5,1"
             ) from None
-        if trades.setdefault((trade.order, trade.trade), trade) is not trade:
-            raise QuorumError(f"{where} repeats trade {trade.trade}; give each trade its own id")
+        if (trade.order, trade.trade) in trades:
+            raise QuorumError(f"{location} repeats trade {trade.trade}; give each trade its own id")
+        trades[trade.order, trade.trade] = trade
+
     if not trades:
         raise QuorumError(f"{path} has no trades; add a line for each")
     return list(trades.values())
@@ -95,45 +102,63 @@ def records_of(
     the account cannot be read.
     """
     markets = venue.markets()
-    listed = compare(book, account, venue, history, clock)[1]
+    _, events_from_venue = compare(book, account, venue, history, clock)
     state = restore(book, account, venue.instruments, markets, history)
     state.now = clock()
+
+    # Book the trades on a scratch state, whose outbox collects the events.
     with localcontext(CONTEXT):
-        for trade in sorted(trades, key=lambda each: each.at):
-            inst, placed = _placement(state, trade)
-            if _is_booked(trade, fill_id(state, inst, trade.trade), placed, [*history, *state.outbox]):
+        for trade in sorted(trades, key=lambda trade: trade.at):
+            instrument, placed = _find_placement(state, trade)
+            if _is_booked(trade, fill_id(state, instrument, trade.trade), placed, [*history, *state.outbox]):
                 continue
-            if reason := _objection(trade, inst, placed, venue, state.now):
+            if reason := _why_implausible(trade, instrument, placed, venue, state.now):
                 raise QuorumError(f"trade {trade.trade} {reason}; compare it with the statement")
-            book_missed(state, inst, _as_report(trade, inst, placed), placed)
-        records = [decode(encode(each)) for each in state.outbox]  # raises if a sequencer would refuse one
-        _confirm(restore(book, account, venue.instruments, markets, [*history, *listed, *records]), records, venue)
+            book_missed(state, instrument, _as_report(trade, instrument, placed), placed)
+        records = [decode(encode(event)) for event in state.outbox]  # raises if a sequencer would refuse one
+
+        # With these trades and those that the venue still lists, the book must match the account.
+        state_after = restore(book, account, venue.instruments, markets, [*history, *events_from_venue, *records])
+        _confirm_with_venue(state_after, records, venue)
     return records
 
 
-def _placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedInstrument, Placed]:
-    known = [(inst, each) for inst in state.instruments.values() for each in (*inst.past.values(), *inst.live.values())]
-    found = [(inst, each) for inst, each in known if trade.order in (each.placement.id, *each.venue_orders)]
-    if len(found) == 1:
-        return found[0]
-    unsettled = [each.placement for _, each in known if each.left and each.status != "ended"][-SHOWN_ORDERS:]
-    shown = ", ".join(f"{x.id} ({x.order_type} to {x.side} {x.quantity:f} {x.instrument})" for x in unsettled)
+def _find_placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedInstrument, Placed]:
+    """Return the instrument and the placement that a trade's order id names. Raises QuorumError unless there is one."""
+    recent = [
+        (instrument, placed)
+        for instrument in state.instruments.values()
+        for placed in (*instrument.past.values(), *instrument.live.values())
+    ]
+    matches = [
+        (instrument, placed)
+        for instrument, placed in recent
+        if trade.order in (placed.placement.id, *placed.venue_orders)
+    ]
+    if len(matches) == 1:
+        return matches[0]
+
+    # To help the operator, the error lists the latest placements that are not completely filled.
+    unsettled = [placed.placement for _, placed in recent if placed.left and placed.status != "ended"][-SHOWN_ORDERS:]
+    candidates = ", ".join(
+        f"{placement.id} ({placement.order_type} to {placement.side} {placement.quantity:f} {placement.instrument})"
+        for placement in unsettled
+    )
     raise QuorumError(
         f"trade {trade.trade}: {trade.order!r} does not identify a recent order of the book;"
-        f" orders that may lack trades: {shown or 'none'}"
+        f" orders that may lack trades: {candidates or 'none'}"
     )
 
 
-def _is_booked(trade: MissedTrade, name: str, placed: Placed, events: Iterable[Event]) -> bool:
-    fill = next((each for each in events if isinstance(each, OrderFilled) and each.id == name), None)
+def _is_booked(trade: MissedTrade, fill_event_id: str, placed: Placed, events: Iterable[Event]) -> bool:
+    """Return whether `events` already have the fill of this trade. Raises QuorumError if its details differ."""
+    fill = next((event for event in events if isinstance(event, OrderFilled) and event.id == fill_event_id), None)
     if fill is None:
         return False
-    if (fill.cause, fill.quantity, fill.price, fill.fee) != (
-        placed.placement.id,
-        trade.quantity,
-        trade.price,
-        trade.fee,
-    ):
+
+    booked_details = fill.cause, fill.quantity, fill.price, fill.fee
+    statement_details = placed.placement.id, trade.quantity, trade.price, trade.fee
+    if booked_details != statement_details:
         raise QuorumError(
             f"trade {trade.trade} is already booked for order {fill.cause}, as {fill.quantity:f} at {fill.price:f} with"
             f" a fee of {fill.fee:f}; that cannot be changed, so remove the row or correct its id"
@@ -141,41 +166,53 @@ def _is_booked(trade: MissedTrade, name: str, placed: Placed, events: Iterable[E
     return True
 
 
-def _objection(trade: MissedTrade, inst: TradedInstrument, placed: Placed, venue: Venue, now: int) -> str:
-    # The venue's clock may differ.
-    sent = placed.placement
-    earliest = placed.order.request.observed_at - NS_PER_MIN
-    if not earliest <= trade.at <= now:
+def _why_implausible(trade: MissedTrade, instrument: TradedInstrument, placed: Placed, venue: Venue, now: int) -> str:
+    """Return why a trade from a statement cannot be booked for this placement, or an empty string if it can."""
+    placement = placed.placement
+    earliest_at = placed.order.request.observed_at - NS_PER_MIN  # the venue's clock may differ
+    if not earliest_at <= trade.at <= now:
         return "is dated before its order or in the future"
-    if trade.quantity > placed.left or trade.quantity % inst.market.lot_size:
-        return f"must be in lots of {inst.market.lot_size:f}, and at most the {plain(placed.left):f} left of its order"
-    if sent.limit_price and SIGN[sent.side] * (trade.price - sent.limit_price) > 0:
-        return f"has a worse price than its order's limit of {sent.limit_price:f}"
-    if any(each.id == trade.trade or each.at <= trade.at for each in venue.trades(sent.instrument, earliest)):
+
+    lot_size = instrument.market.lot_size
+    if trade.quantity > placed.left or trade.quantity % lot_size:
+        return f"must be in lots of {lot_size:f}, and at most the {plain(placed.left):f} left of its order"
+    if placement.limit_price and SIGN[placement.side] * (trade.price - placement.limit_price) > 0:
+        return f"has a worse price than its order's limit of {placement.limit_price:f}"
+
+    # If the venue still lists this trade or an earlier one, booking it by hand could count it twice.
+    if any(
+        venue_trade.id == trade.trade or venue_trade.at <= trade.at
+        for venue_trade in venue.trades(placement.instrument, earliest_at)
+    ):
         return "is from a time whose trades the venue still lists, and the executor books those by itself"
     return ""
 
 
-def _as_report(trade: MissedTrade, inst: TradedInstrument, placed: Placed) -> TradeReport:
+def _as_report(trade: MissedTrade, instrument: TradedInstrument, placed: Placed) -> TradeReport:
     return TradeReport(
         id=trade.trade,
         venue_order=trade.order,
-        instrument=inst.market.instrument,
+        instrument=instrument.market.instrument,
         side=placed.placement.side,
         quantity=trade.quantity,
         price=trade.price,
         fee=trade.fee,
-        fee_currency=inst.market.quote,
+        fee_currency=instrument.market.quote,
         at=trade.at,
     )
 
 
-def _confirm(after: ExecutorState, records: Sequence[Event], venue: Venue) -> None:
-    """Raise QuorumError unless the venue bears out `after`, a state with the new fills and all that it still lists."""
+def _confirm_with_venue(state_after: ExecutorState, records: Sequence[Event], venue: Venue) -> None:
+    """Raise QuorumError unless the venue confirms the quantities of the new fills in `records`.
+
+    `state_after` includes those fills, and all trades that the venue still lists.
+    """
     holdings = venue.holdings()
-    for fill in (each for each in records if isinstance(each, OrderFilled)):
-        inst = after.instruments[fill.key]
-        placed = inst.known(fill.cause)
+    for fill in (event for event in records if isinstance(event, OrderFilled)):
+        instrument = state_after.instruments[fill.key]
+        placed = instrument.known(fill.cause)
+
+        # If the venue still knows the order, its filled quantity is the evidence.
         if placed and (report := venue.find(placed.placement)):
             if placed.booked > report.filled:
                 raise QuorumError(
@@ -183,9 +220,11 @@ def _confirm(after: ExecutorState, records: Sequence[Event], venue: Venue) -> No
                     f" it has filled {plain(report.filled):f}; remove those that are booked or that the venue lists"
                 )
             continue
-        held = holdings.positions.get(fill.key, ZERO)
-        if inst.position != held - inst.other:
+
+        # Otherwise the evidence is the account's position, less what it holds outside this book.
+        venue_position = holdings.positions.get(fill.key, ZERO) - instrument.other
+        if instrument.position != venue_position:
             raise QuorumError(
-                f"with these trades the book would hold {plain(inst.position):f} {fill.key}, but the venue holds"
-                f" {plain(held - inst.other):f} for it; list all missing trades of the book's orders, and no others"
+                f"with these trades the book would hold {plain(instrument.position):f} {fill.key}, but the venue holds"
+                f" {plain(venue_position):f} for it; list all missing trades of the book's orders, and no others"
             )

@@ -22,24 +22,24 @@ class Copier:
 
     def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
         self._venue = venue
-        self._noted = set(copied)
-        self._waiting: list[Request] = []
+        self._known_ids = set(copied)
+        self._uncopied: list[Request] = []
 
     def is_new(self, request: Request) -> bool:
         """Return whether a request is for this venue and has not been seen before."""
-        return request.id not in self._noted and request.instrument.partition("@")[2] == self._venue
+        return request.id not in self._known_ids and request.instrument.partition("@")[2] == self._venue
 
-    def note(self, requests: Iterable[Request]) -> None:
+    def queue(self, requests: Iterable[Request]) -> None:
         """Queue for copying the requests that are for this venue and have not been seen before."""
-        for each in filter(self.is_new, requests):
-            self._noted.add(each.id)
-            self._waiting.append(each)
+        for request in filter(self.is_new, requests):
+            self._known_ids.add(request.id)
+            self._uncopied.append(request)
 
-    def take(self, now: int) -> list[RequestCopied]:
+    def take_copies(self, now: int) -> list[RequestCopied]:
         """Empty the queue, and return a `RequestCopied` event for each request that was in it."""
-        waiting = self._waiting
-        self._waiting = []
-        return [_derived(RequestCopied, each, now, request=encode(each)) for each in waiting]
+        requests = self._uncopied
+        self._uncopied = []
+        return [_event_about(RequestCopied, request, now, request=encode(request)) for request in requests]
 
 
 def recover(
@@ -50,27 +50,37 @@ def recover(
     Return the requests and, unless it was reported before, a report of the loss. The requests are in the order in which
     the desk decided them. That order determines which requests a stock split adjusts, and which of two stops applies.
     """
-    known = {each.id: each for each in reversed(requests)}
+    # Reversed, so that the first of several records with one id counts.
+    surviving = {request.id: request for request in reversed(requests)}
+
+    # One report covers all losses before it, so only the last lost request since then is needed.
     copied: list[Request] = []
-    unreported: list[Request] = []
+    unreported_loss: Request | None = None
     for event in fills:
-        if isinstance(event, RequestCopied) and (request := known.get(event.cause) or original_of(event)):
-            copied.append(request)
-            unreported = unreported if request.id in known else [request]
+        if isinstance(event, RequestCopied) and (original := surviving.get(event.cause) or original_of(event)):
+            copied.append(original)
+            if original.id not in surviving:
+                unreported_loss = original
         elif isinstance(event, DifferenceFound) and event.text == LOST:
-            unreported = []
-    once = {each.id: known.get(each.id, each) for each in (*copied, *requests)}
-    decided = sorted(once.values(), key=lambda each: each.observed_at)
+            unreported_loss = None
+
+    request_by_id = {request.id: surviving.get(request.id, request) for request in (*copied, *requests)}
+    in_decided_order = sorted(request_by_id.values(), key=lambda request: request.observed_at)
+
+    # A desk whose journal was restored may not know a lost entry, so that is canceled. Stops and exits stay.
     cancels = [
-        _derived(CancelRequested, each, now, instrument=each.instrument, order=each.id, reason=LOST)
-        for each in decided
-        if isinstance(each, OrderRequested) and not each.reduce_only and each.id not in known
+        _event_about(CancelRequested, request, now, instrument=request.instrument, order=request.id, reason=LOST)
+        for request in in_decided_order
+        if isinstance(request, OrderRequested) and not request.reduce_only and request.id not in surviving
     ]
-    found = [_derived(DifferenceFound, each, now, about="order", text=LOST, advice=ADVICE) for each in unreported]
-    return [*decided, *cancels], found
+
+    reports = []
+    if unreported_loss is not None:
+        reports.append(_event_about(DifferenceFound, unreported_loss, now, about="order", text=LOST, advice=ADVICE))
+    return [*in_decided_order, *cancels], reports
 
 
-def _derived[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:
+def _event_about[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:
     """Return an event about a request. Its id has the time, since a new secret needs new copies."""
     fields |= {"key": request.instrument, "cause": request.id}
     return derived_event(kind, request.id, kind.__name__, now, book=request.book, at=now, **fields)

@@ -34,7 +34,7 @@ class Signer:
 
     def signed(self, events: Iterable[Event]) -> list[Event]:
         """Return records of `fills` with their signatures."""
-        return [replace(each, signature=self._signature(each)) for each in events]
+        return [replace(record, signature=self._signature(record)) for record in events]
 
     def verified(self, fills: Sequence[ExecutorRecord], now: int) -> tuple[list[ExecutorRecord], list[DifferenceFound]]:
         """Return a book's authentic records at this venue, and a report of each forgery not yet reported.
@@ -44,73 +44,83 @@ class Signer:
         Raises KafkaError if another key has signed since this key last did. The signer may have been a real executor,
         whose trades would be repeated if its records were ignored.
         """
-        records = _once(each for each in fills if each.key.partition("@")[2] == self._venue)
-        own = {n for n, each in enumerate(records) if self._is_own(each)}
-        first_own = min(own, default=len(records))
-        last_own = max(own, default=len(records))
-        if strange := next((each for each in records[last_own + 1 :] if each.signature), None):
-            raise KafkaError(
-                f"{_described(strange)} is signed with another secret than the records before it; start the executor"
-                f" with the secret that was used last, and if you have, see {RUNBOOK}"
-            )
-        first_signed = next((n for n, each in enumerate(records) if each.signature), len(records))
-        if records and not own:
+        records = _without_repeats(record for record in fills if record.key.partition("@")[2] == self._venue)
+        authentic_indexes = {index for index, record in enumerate(records) if self._is_signed_with_this_key(record)}
+        first_authentic = min(authentic_indexes, default=len(records))
+        last_authentic = max(authentic_indexes, default=len(records))
+
+        for record in records[last_authentic + 1 :]:
+            if record.signature:
+                raise KafkaError(
+                    f"{_described(record)} is signed with another secret than the records before it; start the executor"
+                    f" with the secret that was used last, and if you have, see {RUNBOOK}"
+                )
+        if records and not authentic_indexes:
             log.warning("this secret has signed nothing yet, so %d records are taken on trust", len(records))
-        believed = []
+
+        # A record is inherited if it is older than the check that it fails: an unsigned one precedes all signatures,
+        # and one with another key's signature precedes this key's first. Anything later is a forgery.
+        first_signed = next((index for index, record in enumerate(records) if record.signature), len(records))
+        trusted = []
         forged = []
-        for n, record in enumerate(records):
-            is_inherited = n < (first_own if record.signature else first_signed)
-            if n in own or (is_inherited and not isinstance(record, RequestCopied)):
-                believed.append(record)
+        for index, record in enumerate(records):
+            is_inherited = index < (first_authentic if record.signature else first_signed)
+            if index in authentic_indexes:
+                trusted.append(record)
             elif not is_inherited:
                 forged.append(record)
-        reported = _reported(believed)
-        return believed, [_report(each, now) for each in forged if _fingerprint(each) not in reported]
+            elif not isinstance(record, RequestCopied):  # a false copy could place an order
+                trusted.append(record)
+
+        reported = _reported_fingerprints(trusted)
+        return trusted, [_forgery_report(record, now) for record in forged if _fingerprint(record) not in reported]
 
     def is_current(self, fills: Iterable[ExecutorRecord]) -> bool:
         """Return whether the newest signature at this venue, if there is one, was made with this secret."""
-        signed = _once(each for each in fills if each.signature and each.key.partition("@")[2] == self._venue)
-        return not signed or self._is_own(signed[-1])
+        signed = _without_repeats(
+            record for record in fills if record.signature and record.key.partition("@")[2] == self._venue
+        )
+        return not signed or self._is_signed_with_this_key(signed[-1])
 
     def _signature(self, record: Event) -> str:
-        return hmac.digest(self._key, _content(record), "sha256")[:SIGNATURE_BYTES].hex()
+        return hmac.digest(self._key, _signed_bytes(record), "sha256")[:SIGNATURE_BYTES].hex()
 
-    def _is_own(self, record: ExecutorRecord) -> bool:
+    def _is_signed_with_this_key(self, record: ExecutorRecord) -> bool:
         return hmac.compare_digest(record.signature.encode(), self._signature(record).encode())
 
 
 def without_reported_forgeries(fills: Sequence[ExecutorRecord]) -> list[Event]:
     """Return the records that no executor has reported as forged, without their signatures. It needs no secret."""
-    reported = _reported(fills)
-    return [replace(each, signature="") for each in fills if not (reported and _fingerprint(each) in reported)]
+    reported = _reported_fingerprints(fills)
+    return [replace(record, signature="") for record in fills if not (reported and _fingerprint(record) in reported)]
 
 
-def _once(records: Iterable[ExecutorRecord]) -> list[ExecutorRecord]:
-    """Leave out repeats: anyone can write a signed record again."""
-    first: dict[str, ExecutorRecord] = {}
+def _without_repeats(records: Iterable[ExecutorRecord]) -> list[ExecutorRecord]:
+    """Return the records with each repeat left out, because anyone can write a signed record again."""
+    first_by_fingerprint: dict[str, ExecutorRecord] = {}
     for record in records:
-        first.setdefault(_fingerprint(record), record)
-    return list(first.values())
+        first_by_fingerprint.setdefault(_fingerprint(record), record)
+    return list(first_by_fingerprint.values())
 
 
-def _content(record: Event) -> bytes:
+def _signed_bytes(record: Event) -> bytes:
     """Return the signed bytes. They lack what a sequencer may change, since `fills` is restored from the journal."""
     return encode(replace(record, signature="", seq=0, occurred_at=0, observed_at=0))
 
 
 def _fingerprint(record: ExecutorRecord) -> str:
-    return sha256(_content(record) + record.signature.encode()).hexdigest()
+    return sha256(_signed_bytes(record) + record.signature.encode()).hexdigest()
 
 
-def _reported(records: Iterable[ExecutorRecord]) -> set[str]:
-    return {each.cause for each in records if isinstance(each, DifferenceFound) and each.about == "forgery"}
+def _reported_fingerprints(records: Iterable[ExecutorRecord]) -> set[str]:
+    return {record.cause for record in records if isinstance(record, DifferenceFound) and record.about == "forgery"}
 
 
 def _described(record: Event) -> str:
     return f"the {type(record).__name__} {record.id} on topic `fills`"
 
 
-def _report(forged: ExecutorRecord, now: int) -> DifferenceFound:
+def _forgery_report(forged: ExecutorRecord, now: int) -> DifferenceFound:
     cause = _fingerprint(forged)
     text = f"{_described(forged)} was not written by the book's executor"
     fields = {"key": forged.key, "cause": cause, "about": "forgery", "text": text, "advice": FORGED}

@@ -6,7 +6,6 @@ that opens the id therefore finds everything that its predecessor may still send
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import takewhile
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -69,7 +68,7 @@ class OrderHistory(NamedTuple):
     def copier(self, venue: str) -> Copier:
         """Return a `Copier` that has queued this history's requests that have no copy on `fills` yet."""
         copier = Copier(venue, self.copied)
-        copier.note(self.requests)
+        copier.queue(self.requests)
         return copier
 
 
@@ -80,79 +79,97 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     executor has reported them. Raises KafkaError if the topics have lost records, or as `Signer.verified` does.
     """
     partition = partition_of(book)
-    position = newest_position(kafka, partition)  # before the ends
-    journaled = position.fills_read(partition)
-    reached = {(ORDERS, partition): 0, (FILLS, partition): journaled}
-    for (topic, _), (low, high) in bounds_of(kafka, reached, reached=reached).items():
-        if low:
+
+    # The sequencer's checkpoint is read before the topics' ends, so that it is ahead of them only after a loss.
+    checkpoint = newest_position(kafka, partition)
+    journaled_offset = checkpoint.fills_read(partition)
+    reached = {(ORDERS, partition): 0, (FILLS, partition): journaled_offset}
+    for (topic, _), (start, end) in bounds_of(kafka, reached, reached=reached).items():
+        if start > 0:
             raise KafkaError(
-                f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum ops lake restore`"
+                f"topic {topic} has lost its first {start:,} offsets; restore it with `quorum ops lake restore`"
             )
-        if topic == FILLS and high < journaled:
-            raise KafkaError(f"topic {FILLS} ends at offset {high:,}, but the journal has read {journaled:,}; {REMEDY}")
+        if topic == FILLS and end < journaled_offset:
+            raise KafkaError(
+                f"topic {FILLS} ends at offset {end:,}, but the journal has read {journaled_offset:,}; {REMEDY}"
+            )
+
+    # Fills are read first, so that none answers an order that is not read.
     await_commits(kafka, FILLS, partition)
-    # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
-    orders = list(read_back(kafka, ORDERS, partition, 0))
-    requests = list(_requests(orders, book))
-    landmarks = position.landmarks.get(book, ())
-    if requests and not fills and not landmarks:  # a book's first executor, or a journal that has no landmarks
-        landmarks = _newest_placement(kafka, book, requests[0].seq, position.seqs.get(book, 0))
-    if lost := set(landmarks).difference(each.id for each in fills):
+    order_messages = list(read_back(kafka, ORDERS, partition, 0))
+    requests = list(_decode_requests(order_messages, book))
+
+    # A recreated topic can have plausible offsets, so also look for records that the journal has copied from it.
+    expected_ids = checkpoint.landmarks.get(book, ())
+    if requests and not fills and not expected_ids:  # a book's first executor, or a journal that has no landmarks
+        expected_ids = _newest_placement(kafka, book, requests[0].seq, checkpoint.seqs.get(book, 0))
+    if lost := set(expected_ids).difference(event.id for event in fills):
         raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
-    end = cast("int", orders[-1].offset()) + 1 if orders else 0
-    return history_of(requests, fills, end, time.time_ns(), signer)
+
+    orders_end = cast("int", order_messages[-1].offset()) + 1 if order_messages else 0
+    return history_of(requests, fills, orders_end, time.time_ns(), signer)
 
 
-def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmarks:
-    """Return the id of the newest placement, if any, among a book's journal records in (`after`, `last`]."""
-    heads = (head for each in backwards(kafka, JOURNAL, partition_of(book)) for head in reversed(heads_of(each)))
-    own = takewhile(lambda head: head.seq > after, (head for head in heads if head.book == book and head.seq <= last))
-    return next(((head.id,) for head in own if head.type == PlacementStarted.__name__), ())
+def _newest_placement(kafka: Kafka, book: str, after_seq: int, last_seq: int) -> Landmarks:
+    """Return the id of the newest placement, if any, among a book's journal records in (`after_seq`, `last_seq`]."""
+    for message in backwards(kafka, JOURNAL, partition_of(book)):
+        for head in reversed(heads_of(message)):
+            if head.book != book or head.seq > last_seq:
+                continue
+            if head.seq <= after_seq:
+                return ()
+            if head.type == PlacementStarted.__name__:
+                return (head.id,)
+    return ()
 
 
 def history_of(
     requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int, signer: Signer | None = None
 ) -> OrderHistory:
-    """Build a `OrderHistory` from a book's `requests` on topic `orders` and its records on topic `fills`.
+    """Build an `OrderHistory` from a book's `requests` on topic `orders` and its records on topic `fills`.
 
     Forged records are dropped, and lost requests are recovered from their backups on `fills`. `orders_end` is the
     offset after the last record read from `orders`.
     """
-    records = [each for each in fills if isinstance(each, ExecutorRecord)]
-    believed, forgeries = signer.verified(records, now) if signer else (records, [])
-    fills = without_reported_forgeries(believed)
-    recovered, loss = recover(requests, fills, now)
-    usable, orphans = _find_orphans(recovered, [each for each in fills if not isinstance(each, RequestCopied)])
-    reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
+    records = [event for event in fills if isinstance(event, ExecutorRecord)]
+    trusted, forgery_reports = signer.verified(records, now) if signer else (records, [])
+    fills = without_reported_forgeries(trusted)
+
+    all_requests, loss_reports = recover(requests, fills, now)
+    executions = [event for event in fills if not isinstance(event, RequestCopied)]
+    usable_executions, orphans = _find_orphans(all_requests, executions)
+    reported_ids = {event.id for event in fills if isinstance(event, DifferenceFound)}
+    orphan_reports = [report for report in map(_orphan_report, orphans) if report.id not in reported_ids]
+
+    # The cancels that `recover` has just added are dated `now`, and are not the desk's.
+    decided_at = max((request.observed_at for request in all_requests if request.observed_at < now), default=0)
     return OrderHistory(
-        [*recovered, *usable],
-        orders_end,
-        frozenset(each.order for each in orphans),
-        forgeries + loss + [found for found in map(_difference, orphans) if found.id not in reported],
-        requests,
-        frozenset(each.cause for each in fills if isinstance(each, RequestCopied)),
-        max((each.observed_at for each in recovered if each.observed_at < now), default=0),  # not our own cancels
+        events=[*all_requests, *usable_executions],
+        orders_end=orders_end,
+        orphaned=frozenset(placement.order for placement in orphans),
+        unreported=forgery_reports + loss_reports + orphan_reports,
+        requests=requests,
+        copied=frozenset(event.cause for event in fills if isinstance(event, RequestCopied)),
+        decided_at=decided_at,
     )
 
 
 def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
     """Return the usable fills, and the placements that belong to no open order.
 
-    Those must not keep the executor from starting, because nothing could close the book's positions then.
+    Such orphans must not keep the executor from starting, because nothing could close the book's positions then.
     """
-    orders = {(each.instrument, each.id): each for each in requests if isinstance(each, OrderRequested)}
+    orders = {(request.instrument, request.id): request for request in requests if isinstance(request, OrderRequested)}
     open_orders = set(orders)
     usable: list[Event] = []
     orphans: list[PlacementStarted] = []
     for event in fills:
-        if (
-            isinstance(event, PlacementStarted)
-            and (event.key, event.order) not in open_orders
-            and not _is_late_stop(event, orders.get((event.key, event.order)))
-        ):
-            orphans.append(event)
-            continue
+        if isinstance(event, PlacementStarted):
+            order_key = event.key, event.order
+            if order_key not in open_orders and not _is_late_stop(event, orders.get(order_key)):
+                orphans.append(event)
+                continue
         if isinstance(event, OrderAnswer) and ends_order(event):
             open_orders.discard((event.key, event.order))
         usable.append(event)
@@ -167,7 +184,7 @@ def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bo
     return stop.is_unlogged(event.id) or event.id == stop.attached_id(event.book)
 
 
-def _difference(orphan: PlacementStarted) -> DifferenceFound:
+def _orphan_report(orphan: PlacementStarted) -> DifferenceFound:
     text = as_name(f"{FILLS} has a placement that belongs to no open order on {ORDERS}: {orphan.id}")
     fields = {"key": orphan.key, "about": "order", "text": text, "advice": f"First {REMEDY}."}
     return derived_event(DifferenceFound, orphan.id, "history", 0, book=orphan.book, at=time.time_ns(), **fields)
@@ -177,14 +194,18 @@ def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | Non
     """Return the last report of any executor of this book and venue."""
     await_commits(kafka, EXECUTORS, 0)
     reports = (read_trusted(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
-    return next((each for each in reports if each is not None and (each.book, each.venue) == (book, venue)), None)
+    return next(
+        (report for report in reports if report is not None and (report.book, report.venue) == (book, venue)), None
+    )
 
 
 def require_current_secret(kafka: Kafka, book: str, venue: str, secret: str) -> None:
     """Raise SecretError unless the executor signs with this secret. A record signed with another would lock it out."""
     await_commits(kafka, FILLS, partition_of(book))
     fills = read_events(kafka, FILLS, partition_of(book), Event)
-    if not Signer(venue, secret).is_current(x for x in fills if isinstance(x, ExecutorRecord) and x.book == book):
+    if not Signer(venue, secret).is_current(
+        event for event in fills if isinstance(event, ExecutorRecord) and event.book == book
+    ):
         raise SecretError(f"the executor of {book} at {venue} signs with another secret; use the one that it used last")
 
 
@@ -192,7 +213,8 @@ def _belongs(event: Event, topic: str, book: str) -> bool:
     return event.book == book and TOPIC_OF[type(event)] == topic
 
 
-def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
+def _decode_requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
+    """Yield a book's order and cancel requests from records of `orders`. An invalid record is logged and skipped."""
     for message in messages:
         try:
             event = decode(message.value() or b"")
@@ -217,19 +239,21 @@ class KafkaOrders:
     def poll(self, wait_s: float) -> list[Request]:
         """Return new order and cancel requests as soon as there is one, or none after `wait_s`.
 
-        Raises KafkaError if the cluster fails. It also does so, to make the executor read its history again, in two
-        cases. One is that a lost request reappears for an order that was already placed, which would be placed twice.
-        The other is that a request arrives after a later one, and so could miss a stock split.
+        Raises KafkaError if the cluster fails, and also when the executor must read its history again.
         """
-        requests = list(_requests(self._reader.poll(wait_s), self._book))
-        if any(each.id in self._orphaned for each in requests):
+        requests = list(_decode_requests(self._reader.poll(wait_s), self._book))
+
+        # A lost request that reappears for an order that was already placed would be placed twice.
+        if any(request.id in self._orphaned for request in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
+
+        # A new request that arrives after a later one could miss a stock split.
         if self._copier:
-            for each in requests:
-                if each.observed_at < self._decided_at and self._copier.is_new(each):
+            for request in requests:
+                if request.observed_at < self._decided_at and self._copier.is_new(request):
                     raise KafkaError(f"a request has arrived behind a later one on topic {ORDERS}")
-                self._decided_at = max(self._decided_at, each.observed_at)
-                self._copier.note([each])
+                self._decided_at = max(self._decided_at, request.observed_at)
+                self._copier.queue([request])
         return requests
 
     def close(self) -> None:
@@ -245,20 +269,23 @@ class FencedLog:
         self._venue = venue
         self._signer = Signer(venue, secret)
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._past = OrderHistory([], 0)
+        self._history = OrderHistory([], 0)
         self._copier = Copier(venue)
 
     def read(self) -> list[Event]:
-        found = history(self._kafka, self._book, self._signer)
-        self._past = found._replace(events=[], requests=(), copied=frozenset())  # these grow with the book's age
-        self._copier = found.copier(self._venue)
-        if found.unreported:
-            self.append(found.unreported)  # halts the book
-        return found.events
+        """Return the book's verified orders and fills, and report any problem with them that is new."""
+        order_history = history(self._kafka, self._book, self._signer)
+        self._history = order_history._replace(
+            events=[], requests=(), copied=frozenset()
+        )  # these grow with the book's age
+        self._copier = order_history.copier(self._venue)
+        if order_history.unreported:
+            self.append(order_history.unreported)  # halts the book
+        return order_history.events
 
     def new_orders(self) -> KafkaOrders:
         """Return a reader of the order and cancel requests that come after those that `read` has returned."""
-        return KafkaOrders(self._kafka, self._book, self._past, self._copier)
+        return KafkaOrders(self._kafka, self._book, self._history, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:
         self._commit_with_copies(events, events[0].observed_at)
@@ -271,7 +298,7 @@ class FencedLog:
 
     def _commit_with_copies(self, events: Sequence[Event], now: int) -> None:
         """Write the new copies and then `events`. They share a transaction, so a copy delays no order."""
-        records = self._signer.signed([*self._copier.take(now), *events])
+        records = self._signer.signed([*self._copier.take_copies(now), *events])
         for start in range(0, len(records), MAX_RECORDS):
             self._commit(FILLS, partition_of(self._book), records[start : start + MAX_RECORDS])
 

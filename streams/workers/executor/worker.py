@@ -28,14 +28,16 @@ class KafkaHalts:
 
     def __init__(self, kafka: Kafka, book: str) -> None:
         progress = newest_progress(kafka, partition_of(book), [book]).get(book)
-        self._decided_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
-        self._end = bounds(kafka, CONTROL, 0)[1]
-        """A halt before this offset and that time has been obeyed by the desk, or refused for good."""
+        self._desk_reached_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
+        _, self._initial_end_offset = bounds(kafka, CONTROL, 0)
+        """A halt before this offset and before `_desk_reached_at` has been obeyed or refused by the desk."""
         self._deployment = deployment(kafka)
-        start = offset_at(kafka, CONTROL, 0, max(0, self._decided_at - MAX_CLOCK_SKEW_NS) // NS_PER_MS)
-        self._waiting = list(read_back(kafka, CONTROL, 0, start))
+
+        start = offset_at(kafka, CONTROL, 0, max(0, self._desk_reached_at - MAX_CLOCK_SKEW_NS) // NS_PER_MS)
+        self._earlier_messages = list(read_back(kafka, CONTROL, 0, start))
         """Commands from before the start. The first poll must have them, or an entry could be sent before."""
-        start = (self._waiting[-1].offset() or 0) + 1 if self._waiting else start
+        if self._earlier_messages:
+            start = (self._earlier_messages[-1].offset() or 0) + 1
         self._reader = Reader(kafka, {(CONTROL, 0): start}, reset="earliest")
         self._kafka = kafka
 
@@ -43,16 +45,22 @@ class KafkaHalts:
         """Yield the new halts that the book's desk would obey. Never waits."""
         try:
             self._reader.watch.check()
-        except RecreatedError:
+        except RecreatedError:  # the old offset means nothing in the new topic
             self._reader.close()
             self._reader = Reader(self._kafka, {(CONTROL, 0): 0}, reset="earliest")
-        messages = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0)
-        self._waiting = []
-        for message in messages:  # an error on this topic must not stop orders
-            command = None if message.error() else read_trusted(message, Command)
-            if command is None or ((message.offset() or 0) < self._end and command.occurred_at < self._decided_at):
+
+        messages = self._earlier_messages + self._reader.client.consume(MAX_POLL_RECORDS, 0)
+        self._earlier_messages = []
+        for message in messages:
+            command = None if message.error() else read_trusted(message, Command)  # an error must not stop orders
+            if command is None:
                 continue
-            if halt := halt_of(command, book, self._deployment, message.timestamp()[1] * NS_PER_MS, now):
+            is_from_before_start = (message.offset() or 0) < self._initial_end_offset
+            if is_from_before_start and command.occurred_at < self._desk_reached_at:  # the desk has dealt with it
+                continue
+
+            _, written_at_ms = message.timestamp()
+            if halt := halt_of(command, book, self._deployment, written_at_ms * NS_PER_MS, now):
                 yield halt
 
     def close(self) -> None:
@@ -72,7 +80,7 @@ class VenueExecutor(Executing):
 
     def _take_over(self) -> FencedLog:
         self._yield_to_successor()
-        return FencedLog(self._kafka, self._book.name, self._name, self._secret)
+        return FencedLog(self._kafka, self._book.name, self._venue_name, self._secret)
 
     def _halts(self) -> KafkaHalts:
         return KafkaHalts(self._kafka, self._book.name)
@@ -83,9 +91,9 @@ class VenueExecutor(Executing):
         Kafka's error does not tell: it also fences a producer whose transaction timed out, and a producer that was cut
         off may get no answer at all. Opening the log again would then take the account back.
         """
-        if self._reported_at is not None:
-            newest = newest_report(self._kafka, self._book.name, self._name)
-            if newest is not None and newest.cause != self._id:
+        if self._reported_at_s is not None:
+            last_report = newest_report(self._kafka, self._book.name, self._venue_name)
+            if last_report is not None and last_report.cause != self._process_id:
                 raise ReplacedError(
-                    f"another executor has taken over {self._book.name} at {self._name}; do not restart this one"
+                    f"another executor has taken over {self._book.name} at {self._venue_name}; do not restart this one"
                 )

@@ -46,7 +46,7 @@ class Scorer(Protocol):
     """A paid service that scores texts."""
 
     def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
-        """Return a sentiment score from -1 to 1 for message text. Raises CallError on failure or after `within_s`."""
+        """Return a sentiment score from -1 to 1 for each text. Raises CallError on failure or after `within_s`."""
 
 
 class DailySpending(msgspec.Struct, frozen=True):
@@ -126,7 +126,7 @@ def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Wi
 
 
 class Measurer:
-    """Scores message hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
+    """Scores each hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ OPEN_NS = 30 * NS_PER_S
 """How long an open circuit blocks every call before it allows a trial call."""
 UNUSABLE_IN_A_ROW = 20
 UNUSABLE_OPEN_NS = 60 * NS_PER_MIN
-"""Number of consecutive refusals and invalid answers that pause one model, and for how long: circuit was paid for."""
+"""Number of consecutive refusals and invalid answers that pause one model, and for how long: each was paid for."""
 
 
 class CallRate:
@@ -135,7 +135,7 @@ class Circuit:
 
 
 class AnswerCircuit(Circuit):
-    """A circuit breaker that pauses a model which keeps refusing or giving invalid answers, as circuit costs money."""
+    """A circuit breaker that pauses a model which keeps refusing or giving invalid answers, as each costs money."""
 
     open_ns = UNUSABLE_OPEN_NS
 
@@ -176,7 +176,7 @@ def endpoint_of(model: ModelSettings) -> str:
 
 
 def model_limits_of(books: Sequence[Book]) -> dict[tuple[str, str], ModelLimits]:
-    """Return the concurrency limit, rate limit and circuit breakers of circuit outside model, by (book, model name).
+    """Return the concurrency limit, rate limit and circuit breakers of each outside model, by (book, model name).
 
     Models with the same endpoint and id share a circuit breaker.
     """

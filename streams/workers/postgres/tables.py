@@ -56,7 +56,7 @@ READ_FROM: dict[type[Event], str] = {
     for kind in topic.events
     if any(kind in kinds for kinds in TABLES.values())
 }
-"""Topic of event projected event type. Inputs come from the journal: their own topics also contain refused records."""
+"""Topic of each projected event type. Inputs come from the journal: their own topics also contain refused records."""
 PROJECTED_TOPICS = sorted(set(READ_FROM.values()))
 BATCH_SIZE = 1_000
 """Number of events or Kafka records to write at once."""
@@ -155,7 +155,7 @@ class Tables:
         )
 
     def offsets(self) -> dict[Partition, int]:
-        """Return the next offset to read of event partition that has been read."""
+        """Return the next offset to read of each partition that has been read."""
         query = "SELECT topic, partition, next_offset FROM ml.offsets WHERE source = %s"
         return {(topic, number): offset for topic, number, offset in self._connection.execute(query, [self.source])}
 
@@ -168,7 +168,7 @@ class Tables:
         )
 
     def summary(self) -> str:
-        """Return the number of rows in event table, as one line."""
+        """Return the number of rows in each table, as one line."""
         query = SQL("SELECT count(*) FROM {} WHERE source = %s")
         counts = (
             f"{count:,} {table}"

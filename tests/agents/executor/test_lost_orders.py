@@ -303,8 +303,8 @@ def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
     copier = Copier("x")
     case.driver = None
     case.order()
-    copier.note(case.orders)
-    [copy] = copier.take(case.engine.clock())
+    copier.queue(case.orders)
+    [copy] = copier.take_copies(case.engine.clock())
     case.fills.append(copy if is_readable else replace(copy, request=b"{}"))
     assert not lose(case).engine.orders
 

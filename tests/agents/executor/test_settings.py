@@ -31,5 +31,5 @@ def test_a_calendar_counts_only_if_both_agree_and_the_lower_limit_holds(
     monkeypatch.setattr(live_executor, "READY", Mock())
     monkeypatch.setattr(live_executor.Executing, "__abstractmethods__", frozenset())
     part = live_executor.Executing(Mock(), file, next(iter(file.accounts)), Mock(), Mock(), Mock())  # type: ignore[abstract]
-    part._follow_settings(driver)
+    part._apply_running_settings(driver)
     assert (driver.state.instruments[BTC].calendar is not None, driver.state.account.max_daily_loss) == expected

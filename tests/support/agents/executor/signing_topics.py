@@ -21,5 +21,5 @@ class SigningTopics(Topics):
         return found.events
 
     def append(self, events: Sequence[Event]) -> None:
-        self.copier.note(self.world.orders[: self.world._submitted])
-        super().append(self.signer.signed([*self.copier.take(self.world.engine.clock()), *events]))
+        self.copier.queue(self.world.orders[: self.world._submitted])
+        super().append(self.signer.signed([*self.copier.take_copies(self.world.engine.clock()), *events]))

@@ -32,8 +32,9 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.command_watch import CommandWatch
-from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
-from quorum.streams.workers.sequencer.sequencer import Pace, Sequencer
+from quorum.streams.workers.sequencer.pace import Pace
+from quorum.streams.workers.sequencer.registry import Registry, ServiceForBooks
+from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.sharing import Readers
 from quorum.streams.workers.strategy.attached import AttachedStrategies
 from quorum.streams.workers.strategy.partition_log import PartitionLog
@@ -138,7 +139,7 @@ class Worker:
         makers: dict[Role, Callable[[], WorkerService]] = {
             "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
             "executor": partial(member, "executor", ORDERS, executor, is_needed=self._has_paper_book),
-            "gateway": partial(FollowingPart, self._registry, attrgetter("asked"), self._gateway),
+            "gateway": partial(ServiceForBooks, self._registry, attrgetter("asked"), self._gateway),
         }
         if "sequencer" not in self._roles:
             makers["strategy"] = partial(StrategyService, self._kafka, self._name, self._clock)
@@ -235,7 +236,7 @@ class _WithStrategies(WorkerService):
         try:
             with Threads(STRATEGIES_END_S) as threads, closing(self._sequencer.turns()) as turns:
                 for pause_s in turns:
-                    if self._sequencer.entries and not threads.running:
+                    if self._sequencer.journaled_count and not threads.running:
                         threads.start(self._name, self._supervise)
                     yield pause_s
         finally:

@@ -50,7 +50,7 @@ def check_inputs(log: BookLog, book: str, run_dir: Path) -> Unjournaled:
     with closing(sqlite3.connect("")) as database:
         check = _Check(book, _Journal(database, entries), log.events(DEAD_LETTERS, ""), RunDir(run_dir))
         for record in log.inputs():
-            if head_of(record.value).name == book:
+            if head_of(record.value).named_book == book:
                 check.add(record)
         return check.result(read)
 

@@ -175,15 +175,15 @@ class RehearsalSequencer(WorkerService):
         self._answered += len(self._verdicts)
         self._verdicts.clear()
         if self._has_moment_ended():
-            self._ask_strategy(self._journal.last[self._name])
+            self._ask_strategy(self._journal.last_times[self._name])
         else:
             self._step()
-        self._on_progress(self._journal.last[self._name], self._journal.seqs[self._name])
+        self._on_progress(self._journal.last_times[self._name], self._journal.seqs[self._name])
 
     def _has_moment_ended(self) -> bool:
         """Return whether bars have closed, and no more market data of their time follows."""
         following = self._next_input()
-        present = (self._journal.last[self._name], MARKET_RANK)
+        present = (self._journal.last_times[self._name], MARKET_RANK)
         return bool(self._strategy.closed) and (following is None or following[:2] > present)
 
     def _ask_strategy(self, now: int) -> None:
@@ -266,11 +266,11 @@ class RehearsalSequencer(WorkerService):
     def _advance(self, events: list[Event], tick: int | None = None) -> None:
         journal = self._journal
         name = self._name
-        entries = [journal.entry(event, name) for event in events]
+        entries = [journal.next_record(event, name) for event in events]
         if tick == self._ticked_at:
             journal.end_moment(name, entries)
         elif tick is not None:
-            entries.append(journal.entry(journal.clock(name, tick), name))
+            entries.append(journal.next_record(journal.clock_event(name, tick), name))
             self._ticked_at = tick
         journal.write(entries, self._refused)
         self._refused.clear()

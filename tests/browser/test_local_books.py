@@ -51,7 +51,7 @@ def served(page: Page) -> Iterator[None]:
 
 
 def test_two_books_share_the_list_and_the_inbox(tab: Page, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)  # the test is its clock
+    monkeypatch.setattr("quorum.streams.workers.sequencer.numbering.BEHIND_NS", NS_PER_DAY)  # the test is its clock
     with book("one") as one, book("two") as two:
         two.command(TradeRequested, instrument=BTC, target="long", stop_price=900.0, needs_confirmation=True)
         two.trade(1)

@@ -44,7 +44,7 @@ __all__ = ["browser", "complaints", "tab"]
 @pytest.fixture
 def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     monkeypatch.setattr(
-        "quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY
+        "quorum.streams.workers.sequencer.numbering.BEHIND_NS", NS_PER_DAY
     )  # or a busy machine trips a breaker
     with serving_live(kafka, BOOK) as running:
         yield running
@@ -114,7 +114,7 @@ def test_serve_live_shows_the_books_that_start_on_kafka_and_commands_the_chosen_
 ) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
-    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.numbering.BEHIND_NS", NS_PER_DAY)
     second = replace(BOOK, name="second")
     assert partition_of(second.name) != partition_of(BOOK.name), "each has workers of its own"
     with quorum_serve("--live") as url, closing(tab.context):

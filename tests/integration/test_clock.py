@@ -52,7 +52,7 @@ def sequencing(kafka: Kafka, wall_clock: WallClock) -> Iterator[Sequencer]:
     thread = threading.Thread(target=sequencer.run, args=(stopping,))
     thread.start()
     try:
-        wait_for(lambda: sequencer.entries > 1 or not thread.is_alive())
+        wait_for(lambda: sequencer.journaled_count > 1 or not thread.is_alive())
         yield sequencer
     finally:
         stopping.set()
@@ -86,8 +86,8 @@ def test_a_brief_clock_jump_neither_shifts_the_journal_nor_loses_prices(kafka: K
             wall_clock.offset = offset
             trade(kafka, number, wall_clock())
             wait_for(lambda: sum(isinstance(entry, TradeTicked) for entry in journal(kafka)) > number)  # noqa: B023
-            entries = sequencer.entries
-            wait_for(lambda: sequencer.entries >= entries + 2)  # noqa: B023 - called immediately
+            entries = sequencer.journaled_count
+            wait_for(lambda: sequencer.journaled_count >= entries + 2)  # noqa: B023 - called immediately
     entries_now = journal(kafka)
     now = time.time_ns()
     times = [entry.observed_at for entry in entries_now]

@@ -107,7 +107,7 @@ def test_a_book_is_found_on_the_cluster_where_it_was_started(kafka: Kafka, monke
 
 def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     # However slow the machine is, nothing counts as old.
-    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", 3600 * NS_PER_S)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.numbering.BEHIND_NS", 3600 * NS_PER_S)
     monkeypatch.setattr("quorum.agents.policy.authority.MAX_DELAY_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):

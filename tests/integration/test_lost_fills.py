@@ -210,7 +210,7 @@ def test_no_record_is_skipped_if_the_topic_regains_its_length_while_no_sequencer
 def test_only_a_record_that_the_journal_cannot_have_shows_a_replaced_partition(kafka: Kafka) -> None:
     journal = Journal(kafka, N)
     journal.open()
-    journal.write([journal.entry(dated("a", -60)[0], BOOK.name)])
+    journal.write([journal.next_record(dated("a", -60)[0], BOOK.name)])
     harmless = [*dated("a"), *dated("b", -120), *dated("c", 3600), replace(*dated("d"), book="another")]
     producer = Producer(kafka.producer())
     for value in [*map(encode, harmless), b"junk", encode(*dated("e"))]:
@@ -227,7 +227,7 @@ def test_only_a_record_that_the_journal_cannot_have_shows_a_replaced_partition(k
 def test_only_a_blocked_partition_is_left_unchecked(kafka: Kafka, outcome: object) -> None:
     journal = Journal(kafka, N)
     journal.open()
-    journal.write([journal.entry(dated("a", -60)[0], BOOK.name)])
+    journal.write([journal.next_record(dated("a", -60)[0], BOOK.name)])
     FencedLog(kafka, BOOK.name, "test", "secret").append(dated("b"))
     await_commits(kafka, FILLS, N)
     journal.offsets = {FILLS: {str(N): 9}}
@@ -243,12 +243,12 @@ def test_a_journal_without_landmarks_shows_a_loss_by_its_placements(kafka: Kafka
     as_desk(kafka, BOOK, OrderRequested)
     journal = Journal(kafka, N)
     journal.open()
-    journal.write([journal.entry(each, BOOK.name) for each in answers("ab")])
-    journal.write([journal.entry(sparse(PlacementStarted), NEIGHBOR.name) for _ in range(2)])
+    journal.write([journal.next_record(each, BOOK.name) for each in answers("ab")])
+    journal.write([journal.next_record(sparse(PlacementStarted), NEIGHBOR.name) for _ in range(2)])
     await_commits(kafka, JOURNAL, N)
     assert [type(each) for each in history(kafka, BOOK.name).events] == [OrderRequested]
 
-    journal.write([journal.entry(each, BOOK.name) for each in (sparse(PlacementStarted), *answers("c"))])
+    journal.write([journal.next_record(each, BOOK.name) for each in (sparse(PlacementStarted), *answers("c"))])
     await_commits(kafka, JOURNAL, N)
     with pytest.raises(KafkaError, match="lacks records"):
         history(kafka, BOOK.name)

@@ -42,7 +42,7 @@ def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.policy.authority.MAX_DELAY_S"):
         monkeypatch.setattr(f"quorum.{name}", PATIENCE_S)
     monkeypatch.setattr("quorum.streams.ops.book_view.OLD_NS", NS_PER_DAY)
-    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.numbering.BEHIND_NS", NS_PER_DAY)
     with serving_live(kafka, BOOK) as running:
         for instrument, bid in ((DEAR, 100.0), (CHEAP, 99.0)):
             publish(kafka, QuoteTicked, instrument, bid=bid, ask=bid + 2, bid_size=5.0, ask_size=7.0)

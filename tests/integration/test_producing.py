@@ -66,7 +66,7 @@ def test_events_of_the_example_producer_enter_the_journal_once(
     stop = threading.Event()
     running = threading.Thread(target=sequencer.run, args=(stop,))
     running.start()
-    is_reached(lambda: sequencer.refused > 0)
+    is_reached(lambda: sequencer.refused_count > 0)
     stop.set()
     running.join()
     wait_for_commits(kafka, JOURNAL, DEAD_LETTERS)

@@ -98,7 +98,7 @@ def test_a_kill_is_journaled_although_its_offset_was_read_in_the_old_topic(kafka
 def test_going_back_repeats_no_older_command(kafka: Kafka) -> None:
     journal = Journal(kafka, partition_of(ALPHA.name))
     journal.open()
-    journal.write([journal.entry(command("journaled", age_s=60), ALPHA.name)])
+    journal.write([journal.next_record(command("journaled", age_s=60), ALPHA.name)])
     old = [command("misdated"), command("old", BookResumed, age_s=120), command("journaled")]
     new = [
         command("resume", BookResumed),

@@ -41,7 +41,7 @@ from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.desk.snapshots import PIECE
 from quorum.streams.workers.paper.account import Offsets, PaperBook
-from quorum.streams.workers.sequencer.entries import JournalNumbering
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
 from tests.support.integration.session import write_live_book
 from tests.support.lake.lakes import START_NS, fill, kafka_record, pause, segments
@@ -83,11 +83,11 @@ class Life:
     def _journal(self) -> Iterator[list[Event]]:
         journal = JournalNumbering()
         request = replace(change_request(self._book, "test"), occurred_at=START_NS, observed_at=START_NS)
-        yield [journal.entry(request, BOOK)]
+        yield [journal.next_record(request, BOOK)]
         for minute in range(1, MINUTES + 1):
             at = START_NS + minute * NS_PER_MIN
             trade = TradeTicked(id=f"t{minute}", key=INSTRUMENT, occurred_at=at, observed_at=at, price=100.0, size=1.0)
-            yield [journal.entry(trade, BOOK), journal.entry(journal.clock(BOOK, at), BOOK)]
+            yield [journal.next_record(trade, BOOK), journal.next_record(journal.clock_event(BOOK, at), BOOK)]
 
     def _add(self, event: Event, resume_at: int = 0) -> None:
         records = self.topics[TOPIC_OF[type(event)]]

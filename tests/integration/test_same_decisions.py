@@ -34,7 +34,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
 from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.paper.executor import PaperExecutor
-from quorum.streams.workers.sequencer.entries import JournalNumbering
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from tests.support.agents.builders import BTC, TRADING_RULES
@@ -162,13 +162,13 @@ class Roles:
         self._sequence = stack.enter_context(closing(self._sequencer.turns())).__next__
         self._execute = stack.enter_context(closing(self._executor.turns())).__next__
         self._taken = 0
-        process = self._sequencer._process
+        process = self._sequencer._journal_or_refuse
 
         def counting(*given: Any) -> None:
             self._taken += 1
             process(*given)
 
-        self._sequencer._process = counting  # type: ignore[method-assign,assignment]
+        self._sequencer._journal_or_refuse = counting  # type: ignore[method-assign,assignment]
 
     def play(self, at: int, event: Event | None) -> None:
         """Move the clock, send the input, and take turns until nothing more follows."""
@@ -189,7 +189,7 @@ class Roles:
         sequencer = self._sequencer
         executor = self._executor
         until(lambda: self._taken == self._sent + executor.fills, self._sequence)
-        until(lambda: self._decided == sequencer.entries, self._decide)
+        until(lambda: self._decided == sequencer.journaled_count, self._decide)
         until(lambda: BOOK.name in executor.books and executor.books[BOOK.name].seq == self._decided, self._execute)
         if releases and executor.books[BOOK.name].due <= self.now:
             self._released_at = self.now

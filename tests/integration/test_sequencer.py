@@ -67,7 +67,7 @@ def uneven(start: int, end: int) -> list[Event]:
 def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch, held_bytes: int
 ) -> None:
-    monkeypatch.setattr("quorum.streams.workers.sequencer.inputs.MAX_HELD_BYTES", held_bytes)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.inputs.MAX_BUFFERED_BYTES", held_bytes)
     registry = Registry(KafkaLog(kafka), [ALPHA])
     outage_ns = 180 * NS_PER_S
     with sequencing(kafka, registry, "alpha", clock=lambda: time.time_ns() - outage_ns):

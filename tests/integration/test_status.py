@@ -171,10 +171,10 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
     publisher = KafkaPublisher(kafka)
     with sequencing(kafka) as sequencer:
         for number in range(12):
-            entries = sequencer.entries
+            entries = sequencer.journaled_count
             publisher.send(pause(number))
             publisher.confirm()
-            wait_for(lambda: sequencer.entries > entries)  # noqa: B023 - called immediately
+            wait_for(lambda: sequencer.journaled_count > entries)  # noqa: B023 - called immediately
     processed[PARTITION] = None
     lag.measure()
     assert lag.reason().startswith(f"journal partition {PARTITION} is ")
@@ -212,5 +212,5 @@ def test_partition_bounds_cover_committed_records(kafka: Kafka) -> None:
     with sequencing(kafka) as sequencer:
         low, high = bounds_of(kafka, [(JOURNAL, PARTITION)])[JOURNAL, PARTITION]
         assert low == 0
-        assert 0 < high <= 2 * sequencer.entries + 2
+        assert 0 < high <= 2 * sequencer.journaled_count + 2
     assert bounds_of(kafka, [("ticks", 0), ("ticks", 7)]) == {("ticks", 0): (0, 0), ("ticks", 7): (0, 0)}

@@ -5,11 +5,11 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested
-from quorum.streams.workers.sequencer.entries import crash_alert
+from quorum.streams.workers.sequencer.numbering import crash_alert
 from tests.support.integration.readings import JournalCount, differing_topics, only_order
 from tests.support.schemas.samples import full
 
-CRASH = crash_alert("alpha", last=1, now=2)
+CRASH = crash_alert("alpha", ended_at=1, now=2)
 STALE = replace(CRASH, id="stale", seq=3, text="no prices")
 LOSS = replace(CRASH, id="loss", seq=4, text="a loss")
 PLANTED_LOGS: dict[str, list[Event]] = {

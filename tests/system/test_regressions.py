@@ -110,9 +110,11 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
     def hand_over() -> None:
         journal = Journal(KAFKA, PARTITION)
         journal.open()
-        journal.write([journal.entry(change_request(BOOK, "test"), BOOK.name)])
+        journal.write([journal.next_record(change_request(BOOK, "test"), BOOK.name)])
         for has_entry in (True, False, True):  # a record without entries carries only the input positions
-            journal.write([journal.entry(journal.clock(BOOK.name, kernel.now), BOOK.name)] if has_entry else [])
+            journal.write(
+                [journal.next_record(journal.clock_event(BOOK.name, kernel.now), BOOK.name)] if has_entry else []
+            )
         kernel.sleep(1)
         records = [JournalFrame.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
@@ -166,7 +168,7 @@ def test_a_price_that_only_one_sequencer_finds_in_the_future_gets_a_dead_letter(
 
         sequencer = Sequencer(KAFKA, PARTITION, registry, start="earliest", clock=clock, latest=clock)
         sequencer.run(cast("threading.Event", stopping))
-        assert (registry.first_book, sequencer.refused) == (first.name, 1)
+        assert (registry.first_book, sequencer.refused_count) == (first.name, 1)
 
     with simulated(broker, {}):
         kernel.run(refuse)

@@ -73,7 +73,7 @@ def test_a_topic_counts_as_replaced_only_if_it_stays_short(
 
     def resume() -> None:
         inputs = InputPartitions(KAFKA, [each for each in TOPICS if each.name == FILLS], {FILLS: {"0": 5}}, "latest")
-        assert inputs.position[0] == resumes_at
+        assert inputs.next_offsets[0] == resumes_at
 
     run(broker, resume)
 
@@ -115,7 +115,7 @@ def test_a_sequencer_commits_nothing_after_resuming_from_a_replaced_leader(broke
         return journal
 
     def tick(journal: Journal) -> None:
-        journal.write([journal.entry(journal.clock("a", kernel.now), "a")])
+        journal.write([journal.next_record(journal.clock_event("a", kernel.now), "a")])
         kernel.sleep(1)
 
     def take_over() -> None:

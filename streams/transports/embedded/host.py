@@ -37,8 +37,8 @@ from quorum.streams.transports.raw_records import RawRecord, local_record, read_
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
-from quorum.streams.workers.sequencer.entries import JournalNumbering, crash_alert
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, alert_about
+from quorum.streams.workers.sequencer.numbering import JournalNumbering, crash_alert
 from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.strategy.attached import AttachedStrategies
 from quorum.streams.workers.strategy.worker import JournalBatch
@@ -281,7 +281,7 @@ class EmbeddedRunner(WorkerService):
             recent_inputs += map(self._numbering.recall, heads)
         self._intake.remember(dict(recent_inputs))
 
-        self._clock = JournalClock(self._steady_clock, self._numbering.last.get(self._book_name, 0))
+        self._clock = JournalClock(self._steady_clock, self._numbering.last_times.get(self._book_name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.metadata("inputs_read")))
         self._inputs.wake = self.inbox.wake
         self._next_clock_event_at = 0
@@ -298,7 +298,7 @@ class EmbeddedRunner(WorkerService):
 
         Its process may have died, or its disk may have failed.
         """
-        last_record_at = self._numbering.last.get(self._book_name)
+        last_record_at = self._numbering.last_times.get(self._book_name)
         if last_record_at and self._store.metadata("is_running"):
             now = self._steady_clock()
             self._store.append(_with_topics([crash_alert(self._book_name, last_record_at, now)]), now)
@@ -352,7 +352,7 @@ class EmbeddedRunner(WorkerService):
             self.inbox.wake.set()
         elif (
             now >= self._next_clock_event_at
-            or self._numbering.last.get(self._book_name, 0) < self.trading.desk.due <= now
+            or self._numbering.last_times.get(self._book_name, 0) < self.trading.desk.due <= now
         ):
             self._next_clock_event_at = now - now % TICK_NS + TICK_NS
             if self._settings:
@@ -453,7 +453,7 @@ class EmbeddedRunner(WorkerService):
                 dead_letters.append(accepted)
                 # If the refused input may be a fill, the position may be wrong, so the book is halted.
                 books = [self._settings] if self._settings else []
-                for halt in halts_after(accepted, books, [self._book_name], self._numbering.last):
+                for halt in halts_after(accepted, books, [self._book_name], self._numbering.last_times):
                     self._numbering.append(halt, self._book_name, now, records)
                 continue
 
@@ -496,8 +496,8 @@ class EmbeddedRunner(WorkerService):
         settings = running.desk.book if running.desk else None
         if settings is None or settings is not self._settings:
             self._settings = settings
-            self._intake.running = [settings] if settings else []
-            self._intake.set_books(self._intake.running, self._numbering.seqs)
+            self._intake.running_books = [settings] if settings else []
+            self._intake.set_books(self._intake.running_books, self._numbering.seqs)
 
 
 def _with_topics(events: Iterable[Event]) -> EventsWithTopics:

@@ -17,7 +17,7 @@ from quorum.streams.transports.embedded.host import EmbeddedRunner
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.strategy import strategy_on
 from quorum.streams.workers.sequencer.clock import SteadyClock
-from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
+from quorum.streams.workers.sequencer.registry import Registry, ServiceForBooks
 
 RUNNER_NAME = "desk"
 SWITCH_S = 0.0001
@@ -83,7 +83,9 @@ class EmbeddedWorker:
         registry.load()
         services: dict[str, Callable[[], WorkerService]] = {
             "registry": lambda: registry,
-            "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)),
+            "gateway": lambda: ServiceForBooks(
+                registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)
+            ),
             "strategy": lambda: self._strategy,
             **extra_services,
         }

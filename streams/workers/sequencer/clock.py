@@ -1,4 +1,4 @@
-"""The time that the live parts use: this machine's clock without its jumps.
+"""The time that the live workers use: this machine's clock without its jumps.
 
 A time server, a hypervisor or a person can set a wall clock wrong for seconds. Time in a journal never goes back, so a
 book that followed a clock one hour ahead would stand still for the next hour.
@@ -40,17 +40,19 @@ class SteadyClock:
 
     def __init__(self, wall: Callable[[], int] = time.time_ns, uptime: Callable[[], int] = _uptime_ns) -> None:
         """Start at the wall clock's time, which may be wrong."""
-        self._wall = wall
-        self._uptime = uptime
+        self._wall_clock = wall
+        self._uptime_clock = uptime
         self._now = wall()
-        self._at = uptime()
-        self._reading = self._now, self._at
-        """The last complete result, with its uptime."""
-        self._latest = self._now
+        self._uptime_ns = uptime()
+        """The uptime to which `_now` belongs."""
+        self._last_reading = self._now, self._uptime_ns
+        """Both as one value, which another thread can read while they are being changed."""
+        self._now_without_slowdown = self._now
+        """The time that this clock would show if it had never slowed down for a wall clock that was set back."""
         self._jump_ns = 0
         """How far the wall clock has jumped ahead of this one; negative if it is behind, and 0 if the two agree."""
-        self._jumped_at = 0
-        """The uptime at which that jump was first seen."""
+        self._uptime_at_jump_ns = 0
+        """The uptime at which that jump was first noticed."""
         self._lock = threading.Lock()
 
     def __call__(self) -> int:
@@ -60,8 +62,9 @@ class SteadyClock:
         caller waits too, and the roles of a busy worker would spend their time in that queue.
         """
         if not self._lock.acquire(blocking=False):
-            now, at = self._reading
-            return now + (self._uptime() - at) // 2  # the clock never runs slower, so no later reading is earlier
+            # The clock never runs at less than half speed, so no later reading is earlier than this estimate.
+            last_time, last_uptime_ns = self._last_reading
+            return last_time + (self._uptime_clock() - last_uptime_ns) // 2
         try:
             self._advance()
             return self._now
@@ -70,72 +73,76 @@ class SteadyClock:
 
     def _advance(self) -> None:
         """Add the uptime that has passed since the last call, and then correct the time towards the wall clock."""
-        at = self._uptime()
-        elapsed = at - self._at
-        self._at = at
-        self._now += elapsed
-        self._latest += elapsed
+        uptime_ns = self._uptime_clock()
+        elapsed_ns = uptime_ns - self._uptime_ns
+        self._uptime_ns = uptime_ns
+        self._now += elapsed_ns
+        self._now_without_slowdown += elapsed_ns
 
-        # A small difference is drift. A larger one is a jump, which is ignored until it has lasted.
-        jump_before = self._jump_ns
-        ahead = self._wall() - self._now
-        if abs(ahead) <= JUMP_NS:
-            drift = max(-elapsed // SLEW, min(ahead, elapsed // SLEW))
-            self._now += drift
-            self._latest += drift
+        jump_before_ns = self._jump_ns
+        wall_ahead_ns = self._wall_clock() - self._now
+        if abs(wall_ahead_ns) <= JUMP_NS:
+            # A small difference is drift, which is corrected gradually.
+            correction_ns = max(-elapsed_ns // SLEW, min(wall_ahead_ns, elapsed_ns // SLEW))
+            self._now += correction_ns
+            self._now_without_slowdown += correction_ns
             self._clear_jump()
-        elif self._is_lasting(ahead):
-            self._follow(ahead, max(ahead, -elapsed // 2))  # forward in one step, but back only by running slower
+        else:
+            self._handle_jump(wall_ahead_ns, elapsed_ns)
 
-        self._latest = max(self._latest, self._now)
-        if self._jump_ns != jump_before:
+        self._now_without_slowdown = max(self._now_without_slowdown, self._now)
+        if self._jump_ns != jump_before_ns:
             metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
-        self._reading = self._now, at
+        self._last_reading = self._now, uptime_ns
+
+    def _handle_jump(self, wall_ahead_ns: int, elapsed_ns: int) -> None:
+        """Track a jump of the wall clock, and move this clock towards it once the jump has lasted long enough.
+
+        `wall_ahead_ns` is negative if the wall clock is behind. `elapsed_ns` is the time since the last reading.
+        """
+        # Most jumps are errors that a time server soon corrects. Following a large one by mistake costs the most.
+        min_age_ns = min(max(abs(wall_ahead_ns) // 10, MIN_JUMP_AGE_NS), MAX_JUMP_AGE_NS)
+        is_new_jump = abs(wall_ahead_ns - self._jump_ns) > JUMP_NS
+        if is_new_jump:
+            self._uptime_at_jump_ns = self._uptime_ns
+            log.warning(
+                "this machine's clock has jumped, and workers ignore the jump for now; check its time synchronization",
+                extra={"ahead_s": round(wall_ahead_ns / NS_PER_S, 1), "followed_after_s": min_age_ns // NS_PER_S},
+            )
+        self._jump_ns = wall_ahead_ns
+        if self._uptime_ns - self._uptime_at_jump_ns < min_age_ns:
+            return
+
+        # Time must never go back. So this clock moves forward in one step, but back only by running at half speed.
+        step_ns = max(wall_ahead_ns, -elapsed_ns // 2)
+        self._now += step_ns
+        if step_ns == wall_ahead_ns:
+            self._clear_jump()
+        else:  # the rest of the jump must not count as a new one
+            self._jump_ns -= step_ns
+
+    def _clear_jump(self) -> None:
+        if self._jump_ns != 0:
+            log.warning("this machine's clock agrees with the workers' time again")
+            self._jump_ns = 0
 
     def latest(self) -> int:
         """Return the latest time in ns that may be correct.
 
         That is the wall clock's time, or the time that this clock would show if it had not followed a step back. If
-        that step was a mistake, other machines keep sending events that are later than our time.
+        that step was a mistake, other machines keep sending events that are later than this clock's time.
         """
-        self()
-        return max(self._latest, self._wall())
+        self()  # brings the attributes up to date
+        return max(self._now_without_slowdown, self._wall_clock())
 
     def reason(self) -> str:
-        """Return what is wrong with this machine's clock; empty if nothing is known to be wrong."""
-        self()
-        off_s = self._jump_ns / NS_PER_S
-        if not off_s:
+        """Describe what is wrong with this machine's clock, for the health page. Return "" if it has not jumped."""
+        self()  # brings the attributes up to date
+        if self._jump_ns == 0:
             return ""
-        where = "ahead of" if off_s > 0 else "behind"
-        return f"this machine's clock is {abs(off_s):,.0f} s {where} the workers' time; check its time synchronization"
-
-    def _is_lasting(self, ahead: int) -> bool:
-        """Return whether the wall clock has been off by `ahead` long enough to be followed."""
-        min_age_ns = min(max(abs(ahead) // 10, MIN_JUMP_AGE_NS), MAX_JUMP_AGE_NS)
-        is_new_jump = abs(ahead - self._jump_ns) > JUMP_NS
-        if is_new_jump:
-            self._jumped_at = self._at
-            log.warning(
-                "this machine's clock has jumped, and workers ignore the jump for now; check its time synchronization",
-                extra={"ahead_s": round(ahead / NS_PER_S, 1), "followed_after_s": min_age_ns // NS_PER_S},
-            )
-
-        self._jump_ns = ahead
-        return self._at - self._jumped_at >= min_age_ns
-
-    def _follow(self, ahead: int, step: int) -> None:
-        """Move by `step` towards the wall clock. The rest of the jump does not count as a new one."""
-        self._now += step
-        if step == ahead:
-            self._clear_jump()
-        else:
-            self._jump_ns -= step
-
-    def _clear_jump(self) -> None:
-        if self._jump_ns:
-            log.warning("this machine's clock agrees with the workers' time again")
-            self._jump_ns = 0
+        jump_s = self._jump_ns / NS_PER_S
+        where = "ahead of" if jump_s > 0 else "behind"
+        return f"this machine's clock is {abs(jump_s):,.0f} s {where} the workers' time; check its time synchronization"
 
 
 class JournalClock:
@@ -144,24 +151,26 @@ class JournalClock:
     This keeps a book from standing still if its journal was written with a wrong clock.
     """
 
-    def __init__(self, clock: Callable[[], int], last: int) -> None:
-        """`last` is the time of the journal's newest record, in ns."""
+    def __init__(self, clock: Callable[[], int], journal_time: int) -> None:
+        """Start at `journal_time`, the time of the journal's newest record. Log an error if that is in the future."""
         self._clock = clock
-        self._last = last
-        self._seen = clock()
-        self.is_ahead = last > self._seen + JUMP_NS
+        self._journal_time = journal_time
+        self._previous_reading = clock()
+        self.is_ahead = journal_time > self._previous_reading + JUMP_NS
         """Whether the journal is still ahead of the clock, so that the true time is unknown."""
         if self.is_ahead:
             log.error(
                 "the journal is ahead of this machine's clock; check time synchronization on all workers",
-                extra={"ahead_s": round((last - self._seen) / NS_PER_S, 1)},
+                extra={"ahead_s": round((journal_time - self._previous_reading) / NS_PER_S, 1)},
             )
 
     def __call__(self) -> int:
-        """Return the time in ns."""
+        """Return the time for the journal's next record: the clock's, unless the journal is ahead of it."""
         now = self._clock()
-        passed = now - self._seen
-        self._seen = now
-        self._last = max(now, self._last + min(passed, NS_PER_S) // 2)
-        self.is_ahead = self._last > now + JUMP_NS
-        return self._last
+        elapsed_ns = now - self._previous_reading
+        self._previous_reading = now
+
+        # A journal that is ahead goes on at half speed, so that its books keep running while the clock catches up.
+        self._journal_time = max(now, self._journal_time + min(elapsed_ns, NS_PER_S) // 2)
+        self.is_ahead = self._journal_time > now + JUMP_NS
+        return self._journal_time

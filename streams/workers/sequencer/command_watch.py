@@ -24,72 +24,77 @@ class CommandWatch:
     def __init__(self, kafka: Kafka) -> None:
         self._kafka = kafka
         self._reader: Reader | None = None
-        self._reading = threading.Semaphore()
-        self._users: set[int] = set()
-        self._newest: dict[tuple[int, int], int] = {}
+        self._reader_lock = threading.Semaphore()
+        self._waiting_partitions: set[int] = set()
+        """The journal partitions whose sequencers use this watch now."""
+        self._newest_offsets: dict[tuple[int, int], int] = {}
         """By journal partition and partition of `control`, the offset of the newest command."""
-        self._ends: dict[int, int] = {}
+        self._end_offsets: dict[int, int] = {}
         """The next offset of each partition of `control` that has been read to its end."""
 
     @contextmanager
-    def used_by(self, partition: int) -> Iterator[None]:
-        """Keep the connection open during the block. The last sequencer to leave closes it."""
-        self._users.add(partition)
+    def used_by(self, journal_partition: int) -> Iterator[None]:
+        """Keep the connection to `control` open during the block. The last sequencer to leave closes it."""
+        self._waiting_partitions.add(journal_partition)
         try:
             yield
         finally:
-            self._users.discard(partition)
-            if not self._users:
-                with self._reading:
+            self._waiting_partitions.discard(journal_partition)
+            if not self._waiting_partitions:
+                with self._reader_lock:
                     self._disconnect()
 
-    def wait_for_command(self, partition: int, offsets: Mapping[str, int]) -> bool:
+    def wait_for_command(self, journal_partition: int, next_offsets: Mapping[str, int]) -> bool:
         """Wait a moment, and return whether a journal partition has a command to read. Raises KafkaError.
 
-        `offsets` are that partition's next offsets in `control`. If they lie beyond its end, the topic has been
-        replaced, and any command may be new.
+        `next_offsets` are where its sequencer would continue, by partition of `control`.
         """
-        if self._reading.acquire(blocking=False):
+        # One sequencer reads for all, and the others sleep meanwhile.
+        if self._reader_lock.acquire(blocking=False):
             try:
-                self._read()
+                self._poll_commands()
             except Exception:
                 self._disconnect()
                 raise
             finally:
-                self._reading.release()
+                self._reader_lock.release()
         else:
             time.sleep(WAIT_S)
 
-        for (owner, control_partition), newest in self._newest.copy().items():
-            if owner != partition:
+        # Another sequencer may be changing the dictionary, hence the copy.
+        for (addressed_partition, control_partition), newest_offset in self._newest_offsets.copy().items():
+            if addressed_partition != journal_partition:
                 continue
-            start = offsets.get(str(control_partition), 0)
-            is_replaced = self._ends.get(control_partition, start) < start
-            if newest >= start or is_replaced:
+            next_offset = next_offsets.get(str(control_partition), 0)
+            # If the topic ends before the saved offset, it has been replaced, and any command may be new.
+            is_replaced = self._end_offsets.get(control_partition, next_offset) < next_offset
+            if newest_offset >= next_offset or is_replaced:
                 return True
         return False
 
-    def _read(self) -> None:
-        """Poll `control`, and note where each journal partition's newest command is. Connect first if necessary."""
+    def _poll_commands(self) -> None:
+        """Poll `control`, and record where each journal partition's newest command is. Connect first if necessary."""
         if self._reader is None:
-            starts = dict.fromkeys(current_partitions(self._kafka, [CONTROL]), 0)
+            start_offsets = dict.fromkeys(current_partitions(self._kafka, [CONTROL]), 0)
             self._reader = Reader(
                 self._kafka,
-                starts,
+                start_offsets,
                 group="sequencer-commands",
                 reset="earliest",
                 finds_ends=True,
                 reads_added_partitions=True,
             )
 
-        for command in self._reader.poll(WAIT_S):
-            owner = partition_of(head_of(command.value()).name)  # the name is empty if it cannot be decoded
-            self._newest[owner, cast("int", command.partition())] = cast("int", command.offset())
-        self._ends = {n: self._reader.offsets[topic, n] for topic, n in self._reader.at_end}
+        for message in self._reader.poll(WAIT_S):
+            book = head_of(message.value()).named_book  # empty if the command cannot be decoded
+            control_partition = cast("int", message.partition())
+            self._newest_offsets[partition_of(book), control_partition] = cast("int", message.offset())
+        self._end_offsets = {number: self._reader.offsets[topic, number] for topic, number in self._reader.at_end}
 
     def _disconnect(self) -> None:
+        """Close the reader and forget what it has read. The next poll starts again from the topic's first record."""
         if self._reader:
             self._reader.close()
         self._reader = None
-        self._newest = {}
-        self._ends = {}
+        self._newest_offsets = {}
+        self._end_offsets = {}

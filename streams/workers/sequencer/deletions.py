@@ -10,7 +10,7 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, EXTERNAL_TARGETS, FILL_TOPICS, FILLS, PAPER_FILLS, TARGETS
 from quorum.streams.transports.kafka.settings import partition_of
 
-HALTING = (*FILL_TOPICS, CONTROL)
+HALTING_TOPICS = (*FILL_TOPICS, CONTROL)
 """Topics after whose loss a book may be wrong about its positions, or may have missed a kill."""
 _REMEDIES = {
     FILLS: "Compare the book's positions and orders with the venue's, and have missing fills written again",
@@ -30,13 +30,17 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
     if book is None:
         return True
 
-    is_own_partition = partition == partition_of(book.name)  # Quorum's executors write to no other
+    # Quorum's executors write only to their book's partition. Other senders of fills may use any.
+    is_books_partition = partition == partition_of(book.name)
+    is_on_paper = not book.accounts
     if topic == FILLS:
-        has_users_executor = any(account.kind == "own" for account in book.accounts.values())
-        return is_own_partition or not book.accounts or has_users_executor
+        has_own_executor = any(account.kind == "own" for account in book.accounts.values())
+        return is_books_partition or is_on_paper or has_own_executor
     if topic == PAPER_FILLS:
-        return is_own_partition and not book.accounts
-    return topic != EXTERNAL_TARGETS or book.strategy.rule == "external"
+        return is_books_partition and is_on_paper
+    if topic == EXTERNAL_TARGETS:
+        return book.strategy.rule == "external"
+    return True
 
 
 def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:

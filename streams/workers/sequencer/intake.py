@@ -7,7 +7,6 @@ no book reads are skipped, not refused, because nothing is wrong with them.
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import filterfalse
 
 import msgspec
 
@@ -58,24 +57,24 @@ A flood would delay the other books of the same partition.
 """
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
-MARKET = frozenset({"ticks", "bars", "funding", "actions"})
-PUBLIC = MARKET | {"series", "tweets", "news"}
+MARKET_TOPICS = frozenset({"ticks", "bars", "funding", "actions"})
+PUBLIC = MARKET_TOPICS | {"series", "tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
 ADDRESSED = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name not in PUBLIC)
 """Input topics whose records name one book: fills, commands, verdicts and targets."""
-_LOWEST_PRICE: dict[type[Event], str] = {
+_LOWEST_PRICE_FIELD: dict[type[Event], str] = {
     BarClosed: "low",
     TradeTicked: "price",
     QuoteTicked: "bid",
     OrderFilled: "price",
 }
-_HALTS = KillSwitchPulled, BookPaused
-"""Accepted even from a sender whose clock is fast, because a book that cannot be stopped is worse."""
+_STOP_COMMANDS = KillSwitchPulled, BookPaused
+_UNKNOWN_CHECKSUM = 0
 _NO_BOOKS: Sequence[str] = ()
-_PUBLIC_TYPES = {kind.__name__: topic for kind, topic in TOPIC_OF.items() if topic in PUBLIC}
+_PUBLIC_TOPIC_BY_TYPE_NAME = {event_type.__name__: topic for event_type, topic in TOPIC_OF.items() if topic in PUBLIC}
 
 
-class RecordHead(msgspec.Struct, frozen=True, gc=False):
+class InputHead(msgspec.Struct, frozen=True, gc=False):
     """The identifying fields of a record, decoded without the rest. All are empty if the record cannot be decoded."""
 
     type: str = ""
@@ -84,30 +83,31 @@ class RecordHead(msgspec.Struct, frozen=True, gc=False):
     observed_at: int = 0
 
     @property
-    def name(self) -> str:
+    def named_book(self) -> str:
         """The book that a command, a verdict or a fill names."""
         return self.book or self.key
 
     def is_public_on(self, topic: str) -> bool:
         """Return whether this is market data or a text on its proper topic, which concerns only its key's readers."""
-        return _PUBLIC_TYPES.get(self.type) == topic and self.key != ""
+        return _PUBLIC_TOPIC_BY_TYPE_NAME.get(self.type) == topic and self.key != ""
 
     def is_market_data_on(self, topic: str) -> bool:
         """Return whether this is market data on its proper topic, which concerns only its instrument's books."""
-        return topic in MARKET and self.is_public_on(topic)
+        return topic in MARKET_TOPICS and self.is_public_on(topic)
 
 
-_read_head = msgspec.json.Decoder(RecordHead).decode
+_decode_head = msgspec.json.Decoder(InputHead).decode
 
 
-def head_of(value: bytes | None) -> RecordHead:
+def head_of(value: bytes | None) -> InputHead:
     """Decode only the identifying fields of a record's value. All are empty if it cannot be decoded."""
     try:
-        return _read_head(value or b"")
+        return _decode_head(value or b"")
     except UNREADABLE:
+        # Schema Registry or Faust may have wrapped the JSON. Trying that second keeps the usual case fast.
         with suppress(*UNREADABLE, RefusedError):
-            return _read_head(plain_json(value or b""))
-        return RecordHead()
+            return _decode_head(plain_json(value or b""))
+        return InputHead()
 
 
 def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
@@ -116,11 +116,12 @@ def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
 
 
 def identity_of(topic: str, book: str, event_id: str) -> str:
-    """Return the key for detecting duplicates, so that nobody can block an event by using its id first.
+    """Return an event's key for detecting duplicates: its id, within its topic.
 
-    Ids are separate for each topic. Those of fills and targets are separate for each book instead, because a journal
-    does not tell which of their two topics they came from.
+    Ids are separate for each topic, so that no producer can block another's event by using its id first.
     """
+    # Targets and fills each have two topics, and a journal does not tell which one they came from. So their ids are
+    # separate for each book instead.
     if topic in TARGET_TOPICS:
         return f"{TARGETS}/{book}/{event_id}"
     if topic in FILL_TOPICS:
@@ -129,39 +130,42 @@ def identity_of(topic: str, book: str, event_id: str) -> str:
 
 
 class Intake:
-    """Assigns records to books. It remembers accepted ids, so that duplicates count only once."""
+    """Validates input records and assigns them to books. It remembers accepted ids, so that duplicates count once."""
 
     def __init__(self, books: Sequence[Book], *, is_live: bool = True) -> None:
         """Accept records for these books. Unless they are live, no event is refused for its age."""
         self._is_live = is_live
-        self._ticked_at: dict[type[Event], dict[str, int]] = {TradeTicked: {}, QuoteTicked: {}} if is_live else {}
-        """When the newest accepted tick occurred, by type and instrument."""
         self.deployment = ""
         """Cluster and namespace of these topics. Signed commands for others are refused; empty accepts all commands."""
-        self._accepted: dict[str, int] = {}
-        """Identities of accepted events, each with a checksum of its content, or 0 if that is unknown."""
-        self._order = deque[str]()
-        """The keys of `_accepted`, oldest first."""
-        self._recalled = dict[str, int]()
-        """The same of the events that were read from the journal."""
-        self._since_recalled = 0
-        """Number of events that have followed those."""
-        self.running: Sequence[Book] = ()
+        self.running_books: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
-        self._bursts: dict[tuple[str, str], tuple[int, float]] = {}
-        """By topic and book: when the last answer was written, and how many were ahead of the allowed rate then."""
+
+        self._accepted_checksums: dict[str, int] = {}
+        """The checksum of each recently accepted event's content, by its identity; see `identity_of`."""
+        self._accepted_identities = deque[str]()
+        """The keys of `_accepted_checksums`, oldest first."""
+        self._journaled_checksums = dict[str, int]()
+        """The same for the events that were in the journal when it was opened."""
+        self._accepted_since_opening = 0
+
+        self._newest_ticks: dict[type[Event], dict[str, int]] = {TradeTicked: {}, QuoteTicked: {}} if is_live else {}
+        """When the newest accepted tick occurred, by type and instrument."""
+        self._answer_buckets: dict[tuple[str, str], tuple[int, float]] = {}
+        """A leaky bucket for each topic and book: when the last answer was written, and the bucket's level then."""
         self.set_books(books)
 
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
-        """Accept records for these books from now on.
+        """Accept records for these books from now on, and index which of them reads what.
 
-        `begun` are books that have a journal but no settings yet; they have no prices, and so no paper fills.
+        `begun` names books that have a journal but no settings yet. They get commands, but no prices or paper fills.
         """
-        self._names = {*begun, *(book.name for book in books)}
-        self._retired = retired
-        self._on_paper = {book.name for book in books if not book.accounts}
-        self._external = {book.name for book in books if book.strategy.rule == "external"}
-        self._never_negative = {
+        self._book_names = {*begun, *(book.name for book in books)}
+        self._retired_books = retired
+        self._paper_books = {book.name for book in books if not book.accounts}
+        self._books_with_external_strategy = {book.name for book in books if book.strategy.rule == "external"}
+
+        # Only a future on paper may have a price below zero.
+        self._never_negative_instruments = {
             instrument.id
             for book in books
             for instrument in book.instruments
@@ -169,225 +173,266 @@ class Intake:
         }
 
         # A book that lists no keys for its texts reads all of them.
-        self._by_instrument: dict[str, list[str]] = {}
-        self._by_text: dict[str, list[str]] = {}
-        self._all = [book.name for book in books]
-        self._all_texts = [book.name for book in books if not book.text.keys]
+        self._books_with_settings = [book.name for book in books]
+        self._books_reading_all_texts = [book.name for book in books if not book.text.keys]
+        self._books_by_instrument: dict[str, list[str]] = {}
+        self._books_by_text_key: dict[str, list[str]] = {}
         for book in books:
             for instrument in book.instruments:
-                self._by_instrument.setdefault(instrument.id, []).append(book.name)
+                self._books_by_instrument.setdefault(instrument.id, []).append(book.name)
             for key in book.text.keys:
-                self._by_text.setdefault(key, list(self._all_texts)).append(book.name)
+                self._books_by_text_key.setdefault(key, list(self._books_reading_all_texts)).append(book.name)
 
     def remember(self, checksums: Mapping[str, int]) -> None:
         """Register the events that are already in the journal, so that repeats of them are refused as duplicates.
 
         The keys of `checksums` are from `identity_of`. They replace those of an earlier call.
         """
-        self._recalled = dict(checksums)
-        self._since_recalled = 0
+        self._journaled_checksums = dict(checksums)
+        self._accepted_since_opening = 0
 
-    def _note(self, identity: str, content: int) -> None:
-        """Remember an event in place of the oldest, so that memory stays level."""
-        if identity in self._accepted:
+    def _remember_accepted(self, identity: str, checksum: int) -> None:
+        """Remember an accepted event, so that a repeat of it is refused. The oldest is forgotten, to bound memory."""
+        if identity in self._accepted_checksums:
             return
-        self._accepted[identity] = content
-        self._order.append(identity)
-        self._since_recalled += 1
+        self._accepted_checksums[identity] = checksum
+        self._accepted_identities.append(identity)
+        self._accepted_since_opening += 1
 
-        if len(self._order) > REMEMBERED_IDS:
-            del self._accepted[self._order.popleft()]
-        if self._since_recalled == REMEMBERED_IDS:
-            self._recalled.clear()
+        if len(self._accepted_identities) > REMEMBERED_IDS:
+            del self._accepted_checksums[self._accepted_identities.popleft()]
+        # By now, all events that were read from the journal are older than the newest `REMEMBERED_IDS`.
+        if self._accepted_since_opening == REMEMBERED_IDS:
+            self._journaled_checksums.clear()
 
-    def is_unread(self, topic: str, head: RecordHead) -> bool:
+    def is_unread(self, topic: str, head: InputHead) -> bool:
         """Return whether a record is market data or a text that no book reads."""
-        return not self.readers(topic, head.key) and head.is_public_on(topic)
+        return not self.books_reading(topic, head.key) and head.is_public_on(topic)
 
-    def readers(self, topic: str, key: str) -> Sequence[str]:
-        """Return the books that read market data, series or texts with this key."""
-        if topic == "series":
-            return self._all if key == base.MARKET else self._by_instrument.get(key, _NO_BOOKS)
-        if topic in MARKET:
-            return self._by_instrument.get(key, _NO_BOOKS)
-        return self._by_text.get(key, self._all_texts)
+    def books_reading(self, topic: str, key: str) -> Sequence[str]:
+        """Return the names of the books that read market data, series or texts with this key."""
+        if topic == "series":  # a series belongs to one instrument, or to the whole market
+            return self._books_with_settings if key == base.MARKET else self._books_by_instrument.get(key, _NO_BOOKS)
+        if topic in MARKET_TOPICS:
+            return self._books_by_instrument.get(key, _NO_BOOKS)
+        return self._books_by_text_key.get(key, self._books_reading_all_texts)
 
-    def knows(self, name: str) -> bool:
-        """Return whether a book accepts commands, verdicts and fills."""
-        return name in self._names and name not in self._retired
+    def is_active_book(self, name: str) -> bool:
+        """Return whether a book of this name accepts commands, verdicts and fills here."""
+        return name in self._book_names and name not in self._retired_books
 
-    def concerned(self, topic: str, name: str) -> str:
+    def book_to_alert(self, topic: str, name: str) -> str:
         """Return `name` if that book should be alerted about a refused record on `topic`, or else an empty string.
 
         A book that trades real accounts is never alerted about `paper-fills`.
         """
-        return name if self.knows(name) and (topic != PAPER_FILLS or name in self._on_paper) else ""
+        reads_topic = topic != PAPER_FILLS or name in self._paper_books
+        return name if self.is_active_book(name) and reads_topic else ""
 
     def accept(self, record: RawRecord, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
         """Validate an input record. Return its event with the names of the books that get it, or else a dead letter.
 
-        There may be no such book. Times are in ns. If this machine's clock may be wrong, `latest` is the latest time
-        that could be true. Events dated up to then are accepted, and their time is set back to `now`.
+        There may be no such book. If this machine's clock may be wrong, `latest` is the latest time that could be true.
+        Events dated up to then are accepted, and their time is set back to `now`.
         """
+        topic = record.topic
         try:
-            event = self._decode(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
-            identity = identity_of(record.topic, event.book or event.key, event.id)
-            if identity in self._accepted or identity in self._recalled:
-                raise self._duplicate(identity, event)
+            event = self._decode_and_check(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
+            identity = identity_of(topic, event.book or event.key, event.id)
+            if identity in self._accepted_checksums or identity in self._journaled_checksums:
+                raise self._duplicate_error(identity, event)
 
-            books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
-            if books and type(event) in self._ticked_at:
-                self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
+            # Market data and texts go to every book that reads their key. Any other input names one book.
+            books = self.books_reading(topic, event.key) if topic in PUBLIC else [self._admit_to_book(event, topic)]
+
+            # Ticks must come roughly in order. A strategy's answers are limited, beyond one for each bar.
+            if books and type(event) in self._newest_ticks:
+                self._admit_tick(event, record.timestamp_ms * NS_PER_MS)
             elif type(event) is BarClosed:
-                self._allow_answer(books)
-            elif record.topic in TARGET_TOPICS:
-                self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
+                self._allow_one_more_answer(books)
+            elif topic in TARGET_TOPICS:
+                self._admit_answer(event, topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
-            return refusal(record, error.event_id or record.topic, str(error), now)
-        self._note(identity, checksum_of(event))
+            return refusal(record, error.event_id or topic, str(error), now)
+        self._remember_accepted(identity, checksum_of(event))
 
-        # Times that show a wrong clock are corrected.
-        if event.observed_at < event.occurred_at and type(event) is BarClosed:  # its sender's clock is behind
+        # A bar cannot be known before it has closed, so its sender's clock must be behind.
+        if event.observed_at < event.occurred_at and type(event) is BarClosed:
             event = msgspec.structs.replace(event, observed_at=event.occurred_at)
-        limit = now + MAX_CLOCK_SKEW_NS
-        if event.observed_at > limit:
+
+        # An event from a fast clock must not move the book's time ahead.
+        allowed_until = now + MAX_CLOCK_SKEW_NS
+        if event.observed_at > allowed_until:
             # Earlier events have kept times up to the limit. The operator's signature covers the time of a command.
-            occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, limit)
+            occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, allowed_until)
             event = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
         return event, books
 
-    def _decode(self, record: RawRecord, now: int) -> Event:
+    def _decode_and_check(self, record: RawRecord, now: int) -> Event:
         """Return a record's event. Raises RefusedError if it is malformed, misdirected, misdated or a false price."""
         if record.value is None:
             raise RefusedError("record", "", "is empty")
         event = record.event
         if event is None:
             event = decode(record.value)
-            record.event = event  # other sequencers share the record
+            record.event = event  # other sequencers share the record, and need not decode it again
 
         topic = record.topic
-        kind = type(event)
-        if topic not in TOPICS_OF[kind]:
-            raise _refused(event, "type", f"belongs on topic {TOPIC_OF[kind]}")
-        field = _LOWEST_PRICE.get(kind)
-        if field and getattr(event, field) < 0 and event.key in self._never_negative:
-            raise _refused(event, field, "is not a price: only a future on paper may be below zero")
+        event_type = type(event)
+        if topic not in TOPICS_OF[event_type]:
+            raise _refusal(event, "type", f"belongs on topic {TOPIC_OF[event_type]}")
+        price_field = _LOWEST_PRICE_FIELD.get(event_type)
+        if price_field and getattr(event, price_field) < 0 and event.key in self._never_negative_instruments:
+            raise _refusal(event, price_field, "is not a price: only a future on paper may be below zero")
 
-        signed = event if topic not in MARKET and isinstance(event, Command) and event.signature else None
+        # A kill or a pause counts even from a fast clock, because a book that cannot be stopped is worse.
+        command = event if topic not in MARKET_TOPICS and isinstance(event, Command) else None
         is_from_the_future = event.observed_at > now and is_in_the_future(topic, event.observed_at, now)
-        if is_from_the_future and kind not in _HALTS:
-            if signed:  # its id counts as used, or anyone could replay the command once its time has come
-                self._note(identity_of(topic, "", event.id), 0)
-            raise _refused(event, "observed_at", "lies in the future")
-        if signed and self.deployment not in ("", signed.deployment):
-            raise _refused(event, "deployment", "is another cluster or namespace than this one")
+        if is_from_the_future and event_type not in _STOP_COMMANDS:
+            if command and command.signature:  # its id counts as used, or anyone could replay it once its time has come
+                self._remember_accepted(identity_of(topic, "", event.id), _UNKNOWN_CHECKSUM)
+            raise _refusal(event, "observed_at", "lies in the future")
 
+        # A command that was signed for another cluster must not be replayed in this one.
+        if command and command.signature and self.deployment not in ("", command.deployment):
+            raise _refusal(event, "deployment", "is another cluster or namespace than this one")
+
+        # An old event says nothing about the present. Only a fill counts however late it is.
         age_ns = record.timestamp_ms * NS_PER_MS - event.observed_at
         if age_ns > STALE_NS and self._is_live and topic not in TIMELESS:
-            raise _refused(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
+            raise _refusal(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
         return event
 
-    def _keep_in_order(self, tick: Event, written_at: int) -> None:
-        """Note a tick's time. Raises RefusedError if a much newer one has overtaken it.
+    def _admit_tick(self, tick: Event, written_at: int) -> None:
+        """Record the time of a trade or a quote. Raises RefusedError if a much newer one has overtaken it.
 
-        One that was fresh when it was written passes, because then its sender's clock has been set back.
+        Such a tick would pass for the present price. `written_at` is the timestamp of its Kafka record.
         """
-        times = self._ticked_at[type(tick)]
-        newest = times.get(tick.key, 0)
-        if tick.occurred_at >= newest:
-            times[tick.key] = tick.occurred_at
+        newest_by_instrument = self._newest_ticks[type(tick)]
+        newest_at = newest_by_instrument.get(tick.key, 0)
+        if tick.occurred_at >= newest_at:
+            newest_by_instrument[tick.key] = tick.occurred_at
             return
 
-        late_ns = min(newest, written_at) - tick.occurred_at
+        # A tick that was fresh when it was written passes, because then its sender's clock has been set back.
+        late_ns = min(newest_at, written_at) - tick.occurred_at
         if late_ns > OVERTAKEN_NS:
-            raise _refused(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
+            raise _refusal(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
 
-    def _admit_targets(self, event: Event, topic: str, book: str, written_at: int) -> None:
-        """Raise RefusedError if a strategy's answer is not its sender's to give, or is part of a flood."""
-        if topic == EXTERNAL_TARGETS and book not in self._external:
-            raise _refused(event, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
-        if topic == EXTERNAL_TARGETS and event.id.startswith(HOST_PREFIX):
-            raise _refused(event, "id", f"must not begin with {HOST_PREFIX}")
+    def _admit_answer(self, answer: Event, topic: str, book: str, written_at: int) -> None:
+        """Count a strategy's answer in its book's rate limit. Raises RefusedError for a flood or a wrong sender."""
+        # Another program may steer only a book that asks for it, and may not use the ids of Quorum's strategies.
+        if topic == EXTERNAL_TARGETS and book not in self._books_with_external_strategy:
+            raise _refusal(answer, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
+        if topic == EXTERNAL_TARGETS and answer.id.startswith(HOST_PREFIX):
+            raise _refusal(answer, "id", f"must not begin with {HOST_PREFIX}")
 
-        # Each answer adds one to the burst, which drains at the allowed rate.
-        last_at, burst = self._bursts.get((topic, book), (written_at, 0.0))
-        burst = max(burst - TARGETS_PER_S * abs(written_at - last_at) / NS_PER_S, 0.0)  # records can be out of order
-        if self._is_live and burst >= TARGETS_AT_ONCE:
-            raise _refused(event, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
-        self._bursts[topic, book] = written_at, burst + 1
+        # A flood would delay the partition's other books. Each answer adds one to a bucket, which drains steadily.
+        previous_at, level = self._answer_buckets.get((topic, book), (written_at, 0.0))
+        elapsed_ns = abs(written_at - previous_at)  # records can be out of order
+        level = max(level - TARGETS_PER_S * elapsed_ns / NS_PER_S, 0.0)
+        if self._is_live and level >= TARGETS_AT_ONCE:
+            raise _refusal(answer, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
+        self._answer_buckets[topic, book] = written_at, level + 1
 
-    def _allow_answer(self, books: Iterable[str]) -> None:
-        """Let the books' hosts give one more answer. Each must answer every bar, however many instruments it has."""
+    def _allow_one_more_answer(self, books: Iterable[str]) -> None:
+        """Let these books' strategies give one answer beyond their rate limit, after a bar.
+
+        A strategy must answer every bar, however many instruments its book has.
+        """
         for book in books:
-            if found := self._bursts.get((TARGETS, book)):
-                last_at, burst = found
-                self._bursts[TARGETS, book] = last_at, burst - 1
+            bucket = self._answer_buckets.get((TARGETS, book))
+            if bucket:
+                previous_at, level = bucket
+                self._answer_buckets[TARGETS, book] = previous_at, level - 1
 
-    def _duplicate(self, identity: str, event: Event) -> RefusedError:
-        """Return the refusal of an event whose id was accepted before, for the same event or another one."""
-        known = self._accepted.get(identity) or self._recalled.get(identity, 0)
-        is_same = known in (0, checksum_of(event))
-        reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
-        return _refused(event, "id", reason)
+    def _duplicate_error(self, identity: str, event: Event) -> RefusedError:
+        """Build the refusal of an event whose id was accepted before. It says whether the content was the same."""
+        earlier_checksum = self._accepted_checksums.get(identity, _UNKNOWN_CHECKSUM)
+        if earlier_checksum == _UNKNOWN_CHECKSUM:
+            earlier_checksum = self._journaled_checksums.get(identity, _UNKNOWN_CHECKSUM)
 
-    def _book_of(self, event: Event, record: RawRecord) -> str:
-        """Return the book that an event names. The instrument is not checked, so that no fill is refused for it."""
-        kind = type(event).__name__
-        name = event.book or event.key
-        if name in self._retired:
-            raise RefusedError(kind, "book", f"{name} has been retired", event.id)
+        if earlier_checksum in (_UNKNOWN_CHECKSUM, checksum_of(event)):
+            return _refusal(event, "id", "is a duplicate of an event taken before")
+        return _refusal(event, "id", "is that of another event taken before")
 
-        # Settings may begin a new book. Everything else needs one that exists.
+    def _admit_to_book(self, event: Event, topic: str) -> str:
+        """Return the book that a command, a verdict, a target or a fill names. Valid settings may begin a new book.
+
+        Raises RefusedError if that book cannot receive it. The instrument is not checked, so no fill is refused for it.
+        """
+        book = event.book or event.key
+        if book in self._retired_books:
+            raise _refusal(event, "book", f"{book} has been retired")
+
         if isinstance(event, BookChangeRequested):
-            _check_settings(event, name, self.running)
-            self._names.add(name)
-        elif name not in self._names:
-            raise RefusedError(kind, "book", f"there is no book {name}", event.id)
+            _check_settings(event, book, self.running_books)
+            self._book_names.add(book)
+        elif book not in self._book_names:
+            raise _refusal(event, "book", f"there is no book {book}")
 
-        if record.topic == PAPER_FILLS and name not in self._on_paper:
-            raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
-        return name
+        # Whoever may write paper fills must not be able to change a real account's positions.
+        if topic == PAPER_FILLS and book not in self._paper_books:
+            raise _refusal(event, "book", f"{book} does not trade on paper, so it reads only {FILLS}")
+        return book
 
 
-def _refused(event: Event, field: str, reason: str) -> RefusedError:
+def _refusal(event: Event, field: str, reason: str) -> RefusedError:
     return RefusedError(type(event).__name__, field, reason, event.id)
 
 
-def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Book]) -> None:
-    """Raise RefusedError if no book can run with the settings, their code is not trusted, or their account is taken.
+def _check_settings(request: BookChangeRequested, name: str, running_books: Sequence[Book]) -> None:
+    """Raise RefusedError if the book `name` cannot run with these settings, or may not use their code or account.
 
     A desk cannot refuse them for that, because its answer must be the same on every machine.
     """
-    before = next((each for each in running if each.name == name), None)
+    previous = next((running for running in running_books if running.name == name), None)
     try:
-        book = book_of(event.settings)
-        if event.replaces_sha256 == settings_sha256(event.settings):  # it changes nothing, but `books` may have lost it
-            before = before or book
-        check_book(book, before)
-        new_desk(book)
-        # Having been backtested here is not enough: anyone who can write to the topic could then start an old draft.
-        for code in filterfalse(may_run_live, book.hosted_code):
-            if not built_in_name(code):
-                raise UntrustedError(code)
+        book = book_of(request.settings)
+        # Settings that replace themselves change nothing. They are sent again if the topic `books` has lost them.
+        if previous is None and request.replaces_sha256 == settings_sha256(request.settings):
+            previous = book
+        check_book(book, previous)
+        new_desk(book)  # raises for settings that no desk can start with
+
+        _require_trusted_code(book)
     except (QuorumError, msgspec.DecodeError) as error:
-        raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
+        raise _refusal(request, "settings", f"no book can run with them: {error}") from None
 
     if book.name != name:
-        raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
+        raise _refusal(request, "settings", f"are those of {book.name}, not of {name}")
     if book.execution.at == "same_close":
-        raise _refused(event, "settings", "only a backtest can trade at `same_close`; set execution.at to `close`")
-    if book.has_real_money and (unstated := unstated_settings(msgspec.json.decode(event.settings), book, before)):
-        raise _refused(event, "settings", f"{refusal_for(unstated)}; null turns a limit off")
+        raise _refusal(request, "settings", "only a backtest can trade at `same_close`; set execution.at to `close`")
 
-    keeps_its_accounts = any(each.name == name and each.accounts == book.accounts for each in running)
-    if not keeps_its_accounts and (reason := sharing_refusal(book, running)):
-        raise RefusedError("BookChangeRequested", "settings", reason, event.id)
+    # With real money, the user must write down the important settings, and not rely on their defaults.
+    if book.has_real_money:
+        unwritten_settings = unstated_settings(msgspec.json.decode(request.settings), book, previous)
+        if unwritten_settings:
+            raise _refusal(request, "settings", f"{refusal_for(unwritten_settings)}; null turns a limit off")
+
+    # A venue keeps one balance for an account, so two books that shared it could not be reconciled.
+    keeps_its_accounts = any(running.name == name and running.accounts == book.accounts for running in running_books)
+    if not keeps_its_accounts:
+        conflict = sharing_refusal(book, running_books)
+        if conflict:
+            raise _refusal(request, "settings", conflict)
+
+
+def _require_trusted_code(book: Book) -> None:
+    """Raise UntrustedError unless each of a book's Python files is built in, or was trusted for live trading."""
+    # Having been backtested here is not enough: anyone who can write to `control` could then start an old draft.
+    for code in book.hosted_code:
+        if not may_run_live(code) and not built_in_name(code):
+            raise UntrustedError(code)
 
 
 def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
-    """Return the alert for a refused fill, because money may have moved, or for refused settings; else None."""
+    """Build the alert for the dead letter of a fill, because money may have moved, or of settings; else return None.
+
+    `book` is the book to alert, or empty if there is none.
+    """
     topic, _, _ = letter.position.partition("/")
-    is_duplicate = reason_class(letter.reason) == DUPLICATE
+    is_duplicate = reason_class(letter.reason) == DUPLICATE  # harmless: the original has been booked
     if topic == FILLS and not is_duplicate:
         text = f"a fill was not booked: {letter.reason}; compare the position with the venue's, then see"
     elif topic == PAPER_FILLS and not is_duplicate:

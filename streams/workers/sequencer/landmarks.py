@@ -1,6 +1,6 @@
 """Landmarks are records that `fills` must have before Quorum's executor may use it as a book's history.
 
-The length of a topic does not show a loss, because a recreated one grows again. So the journal's position has the ids
+The length of a topic does not show a loss, because a recreated one grows again. So the journal's checkpoint has the ids
 of a book's first record and of its newest one, and of the newest one before each time that the topic shrank.
 A hole in the middle goes unnoticed only if the topic regains its length before any sequencer looks, and with no record
 that is newer than the journal.
@@ -27,26 +27,31 @@ def is_from_executor(event: Event, book: Book | None) -> bool:
     """
     if TOPIC_OF[type(event)] != FILLS or book is None or not uses_executor(book):
         return False
+
+    # An event whose key is no instrument of a known venue is about the whole book, and counts as the executor's.
     _, _, venue = event.key.partition("@")
     account = book.accounts.get(venue)
     return account is None or account.kind != "own"
 
 
-def advanced(landmarks: Landmarks, newest: str) -> Landmarks:
-    """Return a book's landmarks with the last one replaced by `newest`, the id of its latest record on `fills`.
-
-    Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost. The
-    book's first record stays a landmark for good.
-    """
-    return (*landmarks[:-1], newest) if landmarks else (newest, newest)
-
-
-def pinned(landmarks: Landmarks) -> Landmarks:
-    """Return a book's landmarks with the newest one made permanent, so that `advanced` does not replace it.
+def with_newest(landmarks: Landmarks, newest_id: str) -> Landmarks:
+    """Return a book's landmarks with the last one replaced by `newest_id`, the id of its latest record on `fills`.
 
     Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost.
     """
-    return (*dict.fromkeys(landmarks), *landmarks[-1:])
+    if not landmarks:  # the first record stays a landmark for good, so it also gets a copy that is replaced
+        return newest_id, newest_id
+    return *landmarks[:-1], newest_id
+
+
+def with_newest_pinned(landmarks: Landmarks) -> Landmarks:
+    """Return a book's landmarks with the newest one made permanent.
+
+    Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost.
+    """
+    # `with_newest` replaces only the last landmark, so a copy of it is appended for that.
+    distinct = dict.fromkeys(landmarks)
+    return *distinct, *landmarks[-1:]
 
 
 _AFTER_LOSS = {

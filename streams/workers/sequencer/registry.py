@@ -56,7 +56,8 @@ class Registry(WorkerService):
 
     def book(self, name: str) -> Book:
         """Return the settings of a running book. Raises QuorumError if there is none of that name."""
-        if book := self._running.get(name):
+        book = self._running.get(name)
+        if book:
             return book
         retired = " (it has been retired)" if name in self.retired else ""
         running = ", ".join(sorted(self._running))
@@ -73,7 +74,8 @@ class Registry(WorkerService):
         All workers agree on it, whatever changes later, so it determines which of them does the work that only one may
         do.
         """
-        return min(self._started_at or self._running, key=lambda book: (self.started_at(book), book), default="")
+        names = self._started_at or self._running  # books that were only given to the constructor have no start time
+        return min(names, key=lambda book: (self.started_at(book), book), default="")
 
     def load(self) -> None:
         """Read the topic to its current end. Raises LogError if it cannot be read."""
@@ -87,36 +89,20 @@ class Registry(WorkerService):
             self.refresh(POLL_S)
 
     def refresh(self, wait_s: float = 0.0) -> bool:
-        """Process new records. Return whether there were any."""
+        """Apply the new records of the topic `books`, waiting up to `wait_s` for one. Return whether there were any."""
         events = self._tail.poll(wait_s)
         for event in events:
             self._apply(event)
         return bool(events)
 
     def _apply(self, event: Event) -> None:
-        """Start, change or retire a book. Settings that are unreadable or another book's are logged and ignored."""
+        """Start, change or retire a book, as a record of the topic `books` says."""
+        # Other threads read the attributes, so they are replaced and not changed in place.
         if isinstance(event, BookChanged) and event.book not in self.retired:  # desks may resend it
-            try:
-                book = book_of(event.settings)
-            except BookError as error:  # written by another version of the software
-                self.unreadable[event.book] = str(error)
-                log.error(  # noqa: TRY400 - one sentence
-                    "book ignored: this version cannot read its settings",
-                    extra={"book": event.book, "error": str(error)},
-                )
+            book = self._read_settings(event)
+            if book is None:
                 return
-            if book.name != event.book:
-                log.error("settings ignored: they are another book's", extra={"book": event.book})
-                return
-            self.unreadable.pop(book.name, None)
-
-            # The first settings stand for the book's file until a change brings the file along.
-            self.files = {book.name: file_of(event.settings)} | self.files
-            if event.file:
-                with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
-                    text = zlib.decompressobj().decompress(event.file, 4 * MAX_SETTINGS_CHARS).decode()
-                    self.files = self.files | {book.name: file_of(text)}
-
+            self._update_file(event)
             self._started_at = {book.name: event.observed_at} | self._started_at  # the first time stays
             self._running = self._running | {book.name: book}
         elif isinstance(event, BookRetired):
@@ -124,6 +110,36 @@ class Registry(WorkerService):
             self.retired = self.retired | {event.book}
 
         self.books = tuple(self._running[name] for name in sorted(self._running))
+
+    def _read_settings(self, change: BookChanged) -> Book | None:
+        """Return a book's new settings, and update `unreadable`. Log an error and return None if they are unusable."""
+        try:
+            book = book_of(change.settings)
+        except BookError as error:  # written by another version of the software
+            self.unreadable[change.book] = str(error)
+            log.error(  # noqa: TRY400 - one sentence
+                "book ignored: this version cannot read its settings",
+                extra={"book": change.book, "error": str(error)},
+            )
+            return None
+
+        if book.name != change.book:
+            log.error("settings ignored: they are another book's", extra={"book": change.book})
+            return None
+        self.unreadable.pop(book.name, None)
+        return book
+
+    def _update_file(self, change: BookChanged) -> None:
+        """Record what a book's file said at this change, so that a later start can tell whether it was edited."""
+        # The first settings stand for the file until a change brings the compressed file along.
+        self.files = {change.book: file_of(change.settings)} | self.files
+        if not change.file:
+            return
+
+        with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
+            max_bytes = 4 * MAX_SETTINGS_CHARS  # UTF-8 takes up to four bytes for a character
+            text = zlib.decompressobj().decompress(change.file, max_bytes).decode()
+            self.files = self.files | {change.book: file_of(text)}
 
     def close(self) -> None:
         """Disconnect."""
@@ -137,31 +153,37 @@ def loaded_registry(event_log: EventLog) -> Registry:
     return registry
 
 
-class FollowingPart(WorkerService):
-    """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change.
+class ServiceForBooks(WorkerService):
+    """Runs a service for the running books that need it, and rebuilds it when those books or their settings change.
 
     While there is no such book, nothing runs.
     """
 
     def __init__(
-        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], WorkerService]
+        self,
+        registry: Registry,
+        needs_service: Callable[[Book], object],
+        make_service: Callable[[Sequence[Book]], WorkerService],
     ) -> None:
         self._registry = registry
-        self._needs = needs
-        self._make = make
+        self._needs_service = needs_service
+        self._make_service = make_service
 
     def turns(self) -> Turns:
+        """Run the service, passing on the pauses that it yields, and build a new one whenever its books change."""
         while True:
-            known = self._registry.books
-            books = list(filter(self._needs, known))
-            with closing(self._make(books).turns() if books else _idle()) as turns:
-                for pause_s in turns:
+            running_books = self._registry.books
+            served_books = list(filter(self._needs_service, running_books))
+            service_turns = self._make_service(served_books).turns() if served_books else _idle()
+
+            with closing(service_turns):
+                for pause_s in service_turns:
                     yield pause_s
 
-                    # A change to a book that the part does not need leaves the part running.
-                    if self._registry.books is not known:
-                        known = self._registry.books
-                        if list(filter(self._needs, known)) != books:
+                    # A change to a book that does not need the service leaves the service running.
+                    if self._registry.books is not running_books:
+                        running_books = self._registry.books
+                        if list(filter(self._needs_service, running_books)) != served_books:
                             break
 
 
@@ -171,21 +193,22 @@ def _idle() -> Turns:
 
 
 def file_of(settings: str) -> Book:
-    """Return what the file from which these settings were read says now, if nobody has edited it. Raises BookError.
+    """Return the book that this release would read from the file behind these stored settings, if nobody edited it.
 
-    Where a release without default rates has read 0, the file now has the defaults. That is no edit, so a running book
-    keeps its rates. So it keeps its size, where an earlier release has ignored a sizing number.
+    Comparing that with the real file shows the user's edits. A default that has changed between releases is no edit,
+    so a running book keeps its rates and its size. Raises BookError.
     """
     book = as_read_now(book_of(settings))
     if is_current(settings):
         return book
 
-    usual = VenueSettings()
-    fees = {name: _with_usual_rates(own) for name, own in book.venue.fees.items()}
-    interest = {name: replace(own, debit_pct=own.debit_pct or None) for name, own in book.venue.interest.items()}
-    venue = replace(_with_usual_rates(book.venue), debit_pct=usual.debit_pct, fees=fees, interest=interest)
+    # A release without default rates stored 0 where the file had no rate. The same file now gets the defaults.
+    fees = {name: _with_default_rates(rates) for name, rates in book.venue.fees.items()}
+    interest = {name: replace(rates, debit_pct=rates.debit_pct or None) for name, rates in book.venue.interest.items()}
+    venue = replace(_with_default_rates(book.venue), debit_pct=VenueSettings().debit_pct, fees=fees, interest=interest)
     return replace(book, venue=venue)
 
 
-def _with_usual_rates[F: Fees](fees: F) -> F:
+def _with_default_rates[F: Fees](fees: F) -> F:
+    """Return the fees with the default funding rate, and with the default borrowing rate in place of 0."""
     return replace(fees, borrow_pct=fees.borrow_pct or None, funding_pct=Fees().funding_pct)

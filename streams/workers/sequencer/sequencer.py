@@ -4,18 +4,15 @@ A book's time comes from its journal, so clock events advance it only when the i
 
 Each sequencer refuses invalid commands and market data for its own books, so none has to decode all prices. The other
 inputs are refused by only one: the sequencer of the first book that ever ran, which no later change affects. But its
-clock may differ, so a sequencer that finds a record of its own books in the future refuses that too. Sequencers that
-refuse the same record write letters with the same id.
+clock may differ, so a sequencer that finds a record of its books in the future refuses that too. Sequencers that refuse
+the same record write dead letters with the same id.
 """
 
-import threading
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from logging import getLogger
-from statistics import median_low
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from confluent_kafka import KafkaException
 
@@ -38,10 +35,11 @@ from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.transports.raw_records import RawRecord, local_record
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.command_watch import CommandWatch
-from quorum.streams.workers.sequencer.deletions import HALTING, deletion_alert, deletion_halt, may_affect
-from quorum.streams.workers.sequencer.entries import crash_alert
-from quorum.streams.workers.sequencer.intake import PUBLIC, Intake, RecordHead, alert_about, head_of, is_in_the_future
+from quorum.streams.workers.sequencer.deletions import HALTING_TOPICS, deletion_alert, deletion_halt, may_affect
+from quorum.streams.workers.sequencer.intake import PUBLIC, InputHead, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, loss_alert
+from quorum.streams.workers.sequencer.numbering import crash_alert
+from quorum.streams.workers.sequencer.pace import TRANSACTION_S, Pace
 from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 from quorum.streams.workers.sequencer.sharing import Readers, Subscription
@@ -49,64 +47,23 @@ from quorum.streams.workers.sequencer.writer import Journal
 from quorum.streams.workers.strategy.attached import AttachedStrategies
 from quorum.streams.workers.strategy.worker import JournalBatch
 
-TRANSACTION_S = 0.005
-"""Minimum time, in seconds, that each transaction reserves on the schedule that a worker's sequencers share."""
-BOOK_S = 0.000_4
-"""Extra seconds that a transaction reserves for each book that has new inputs."""
-GATHER_S = 0.01
-"""Minimum time from the start of one transaction to the sequencer's next turn, in seconds."""
-MAX_WAIT_S = 0.25
-"""Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
-MAX_YIELD_S = 0.1
-"""Maximum wait, in seconds, that slow transactions can cause.
-
-Slowness usually means a busy machine, but a distant broker is slow on an idle machine too.
-"""
-RECENT = 8
-"""Number of recent transactions whose median duration is used to estimate how busy the machine is."""
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 SAVE_S = 60.0
-"""Maximum time between writes of the input positions, in seconds. With a book, clock events write them each second."""
+"""Maximum time between writes of the input offsets, in seconds. With a book, clock events write them each second."""
 WAIT_S = 0.5
 NEVER = 1 << 63
 log = getLogger("quorum.sequencer")
 
 
-class Pace:
-    """The schedule of a worker's transactions. Any thread may use it.
+class _Deletion(NamedTuple):
+    """A loss of unread input records that has halted a book."""
 
-    Broker, desk and executor pay for each transaction, and for each book in it, however few records it has. So each
-    transaction reserves time on a schedule that the sequencers share, and its sequencer gathers inputs until that time
-    is over. One busy book gets 100 transactions a second; 200 books in eight partitions get 8 each.
-    """
-
-    def __init__(self) -> None:
-        """Start with nothing reserved."""
-        self._free_at_s = 0.0
-        self._took_s = deque[float](maxlen=RECENT)
-        self._lock = threading.Lock()
-
-    def reserve(self, began_s: float, took_s: float, books: int) -> float:
-        """Account for a Kafka transaction, and return the time before which its sequencer should not start the next.
-
-        The transaction began at `began_s`, took `took_s`, and had inputs for `books` books. Times are in seconds. If it
-        was as slow as most recent ones, it reserves nearly twice what they took, so a busy machine gets fewer and
-        larger ones. A single slow one, as when the broker pauses, reserves no more than usual.
-        """
-        with self._lock:
-            self._took_s.append(took_s)
-            usual_s = min(took_s, median_low(self._took_s))
-
-            # The reservation follows the earlier ones. It is the longer of a fixed cost and what slowness calls for.
-            free_s = max(self._free_at_s, began_s)
-            fixed_s = free_s + TRANSACTION_S + BOOK_S * books
-            yielded_s = min(free_s + 2 * usual_s - GATHER_S, began_s + MAX_YIELD_S)
-            self._free_at_s = min(max(fixed_s, yielded_s), began_s + MAX_WAIT_S)
-            return max(self._free_at_s, began_s + GATHER_S)
+    topic: str
+    reported_at: int
 
 
-def undecided(records: Sequence[Event], *, is_behind: bool) -> set[str]:
+def books_to_decide(records: Sequence[Event], *, is_behind: bool) -> set[str]:
     """Return the books whose desk should decide right after these journal records, without waiting for more input.
 
     These are the books with a record other than market data and, unless the sequencer `is_behind`, those with a new
@@ -118,16 +75,15 @@ def undecided(records: Sequence[Event], *, is_behind: bool) -> set[str]:
 
     # A bar observed exactly at its close does not count, because the desk would then not wait for other instruments'
     # bars of the same time.
-    newest = {record.book: record for record in records}
-    return books | {
-        book
-        for book, record in newest.items()
-        if type(record) is not BarClosed or record.observed_at > record.occurred_at
-    }
+    last_records = {record.book: record for record in records}
+    for book, record in last_records.items():
+        if type(record) is not BarClosed or record.observed_at > record.occurred_at:
+            books.add(book)
+    return books
 
 
-def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
-    """Return the journal record that halts a book after a command outside partition 0.
+def _misplaced_command_halt(command: Event, book: str, partition: int) -> DifferenceFound:
+    """Build the event that halts a book because a command came in a partition of `control` other than 0.
 
     The command counts, since it may be a kill. But a resume may have overtaken a pause, and executors have not seen it.
     """
@@ -140,7 +96,10 @@ def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
 
 
 class Sequencer(WorkerService):
-    """The only writer of a journal partition."""
+    """The only writer of a journal partition.
+
+    Its methods collect the records of one Kafka transaction in a list named `journaled`.
+    """
 
     def __init__(
         self,
@@ -167,298 +126,376 @@ class Sequencer(WorkerService):
         self._partition = partition
         self._registry = registry
         self._start = start
-        self._steady = clock
-        self._latest = latest
-        self._clock = JournalClock(clock, 0)
         self._journal = Journal(kafka, partition)
         self._intake = Intake(())
-        self._known_books: tuple[Book, ...] | None = None
-        self._books: dict[str, Book] = {}
-        self._all_names: set[str] = set()
-        """The books of all partitions, running or retired."""
-        self._start_times: dict[str, int] = {}
-        """This partition's books, each with the time in ns from which it receives market data and texts."""
-        self._instruments: set[str] = set()
-        """The instruments of this partition's books."""
-        self._refuses_for_all = False
-        """Whether this sequencer refuses records on behalf of all sequencers."""
-        self._letters: list[RecordRefused] = []
-        self._alerts: list[AlertRaised] = []
-        self._deletions: dict[str, tuple[str, int]] = {}
-        """By book, the topic whose deleted records have last halted it, and when, in ns."""
-        self._next_clock_at = 0
-        """When the books' next regular clock events are due, in ns."""
-        self._current_at = 0
-        """When the inputs were last checked for older records, in ns."""
-        self._pace = pace or Pace()
         self._readers = readers or Readers()
-        self._commands = commands or CommandWatch(kafka)
+        self._command_watch = commands or CommandWatch(kafka)
         self._strategies = strategies
+
+        # Time
+        self._worker_clock = clock
+        self._latest_plausible_time = latest
+        self._journal_clock = JournalClock(clock, 0)
+        """The worker's time, unless the journal is ahead of it."""
+        self._next_clock_at = 0
+        """When the books' next regular clock events are due."""
+        self._backlog_checked_at = 0
+        """When the inputs were last known to have no older records."""
+        self._pace = pace or Pace()
         self._gather_until_s = 0.0
         self._written_s = 0.0
+        """When the last transaction was committed, by the monotonic clock."""
+
+        # Books
+        self._registry_books: tuple[Book, ...] | None = None
+        """The registry's running books when the following attributes were last updated."""
+        self._books: dict[str, Book] = {}
+        """The books of this partition."""
+        self._start_times: dict[str, int] = {}
+        """The same books, each with the time from which it receives market data and texts."""
+        self._instruments: set[str] = set()
+        """The instruments of this partition's books."""
+        self._all_book_names: set[str] = set()
+        """The books of all partitions, running or retired."""
+        self._refuses_for_all = False
+        """Whether this sequencer refuses records on behalf of all sequencers."""
+        self._last_deletions: dict[str, _Deletion] = {}
+        """By book, the loss of input records that has last halted it."""
+
+        # Output
+        self._dead_letters: list[RecordRefused] = []
+        self._alerts: list[AlertRaised] = []
         self._meter = SequencerMeter(partition)
-        self.entries = 0
-        """Journal records written since the start."""
-        self.refused = 0
+        self.journaled_count = 0
+        """The number of journal records written since the start."""
+        self.refused_count = 0
 
     def turns(self) -> Turns:
-        """Merge the input topics into this partition's journal, until stopped.
+        """Merge the input topics into this partition's journal. It yields between steps, so the worker can stop it.
 
         Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
         """
-        self._journal.read_position()
-        known = {*(book.name for book in self._registry.books), *self._registry.retired, *self._registry.unreadable}
-        for name, seq in self._journal.seqs.items():
-            if seq > 1 and name not in known:
-                log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": name})
+        # A book's first record brings its settings. If it has more, the topic `books` should know them by now.
+        self._journal.read_checkpoint()
+        known_books = self._names_in_registry(self._registry.books)
+        for book, seq in self._journal.seqs.items():
+            if seq > 1 and book not in known_books:
+                log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": book})
 
+        # A partition without books keeps its journal closed until a command comes, which may start a book.
         while True:
             yield 0
-            if not self._is_needed():
+            self._refresh_books()
+            if not self._needs_all_inputs():
                 yield from self._await_command()
             yield from self._sequence()
 
-    def _is_needed(self) -> bool:
-        """Return whether this partition has more to do than wait for commands."""
-        self._update_books()
+    # The books of this partition
+
+    def _names_in_registry(self, running: Sequence[Book]) -> set[str]:
+        """Return the names of all books of any partition: the `running` ones, the retired and the unreadable ones."""
+        return {*(book.name for book in running), *self._registry.retired, *self._registry.unreadable}
+
+    def _needs_all_inputs(self) -> bool:
+        """Return whether this partition must read more than commands: it has books, or refuses records for all."""
         return bool(self._start_times) or self._refuses_for_all
 
-    def _update_books(self) -> None:
-        """Update the books of this partition if the running books have changed."""
-        books = self._registry.books
-        if books is self._known_books:
+    def _refresh_books(self) -> None:
+        """Update this partition's books from the registry, if the running books have changed."""
+        running = self._registry.books
+        if running is self._registry_books:
             return
         first_book = self._registry.first_book
-        self._known_books = books
-        for name in self._registry.retired & self._journal.seqs.keys():
-            del self._journal.seqs[name]  # desk and executor restore every book named here
+        self._registry_books = running
 
-        self._all_names = {*(book.name for book in books), *self._registry.retired, *self._registry.unreadable}
-        assigned = [book for book in books if partition_of(book.name) == self._partition]
+        # Desk and executor restore every book that the journal's checkpoint names, so retired ones must leave it.
+        for name in self._registry.retired & self._journal.seqs.keys():
+            del self._journal.seqs[name]
+
+        self._all_book_names = self._names_in_registry(running)
+        assigned = [book for book in running if partition_of(book.name) == self._partition]
         self._books = {book.name: book for book in assigned}
         self._start_times = {name: self._start_times.get(name, self._start_time(name)) for name in self._books}
         self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
 
-        # The sequencer that refuses records for all must know every book.
+        # The sequencer of the first book that ever ran refuses invalid records for all, so it must know every book.
         self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
-        self._intake.running = books
-        self._intake.set_books(books if self._refuses_for_all else assigned, self._journal.seqs, self._registry.retired)
+        validated_books = running if self._refuses_for_all else assigned
+        self._intake.running_books = running
+        self._intake.set_books(validated_books, self._journal.seqs, self._registry.retired)
 
     def _start_time(self, book: str) -> int:
-        """Return the time in ns from which a book receives market data and texts."""
+        """Return the time from which a book receives market data and texts; 0 if it receives all."""
         if self._start == "earliest":
             return 0
-        return self._registry.started_at(book) or (0 if book in self._journal.seqs else self._clock())
+        started_at = self._registry.started_at(book)
+        if started_at > 0:
+            return started_at
+
+        # The topic `books` does not say when it began. A book with a journal continues, and a new one starts now.
+        return 0 if book in self._journal.seqs else self._journal_clock()
 
     def _await_command(self) -> Turns:
-        """Wait until there is something to do."""
-        offsets = self._journal.offsets.get(CONTROL, {})
-        with self._commands.used_by(self._partition):
+        """Wait until this partition has an unread command or a book. It yields meanwhile, so the worker can stop it."""
+        command_offsets = self._journal.offsets.get(CONTROL, {})
+        with self._command_watch.used_by(self._partition):
             while True:
                 yield 0
-                if self._commands.wait_for_command(self._partition, offsets) or self._is_needed():
+                if self._command_watch.wait_for_command(self._partition, command_offsets):
+                    return
+                self._refresh_books()
+                if self._needs_all_inputs():
                     return
 
-    def _is_for_partition(self, command: RecordHead) -> bool:
-        """Return whether a command is for this partition. The name is empty in a command that cannot be decoded."""
-        return partition_of(command.name) == self._partition
+    def _is_for_partition(self, head: InputHead) -> bool:
+        """Return whether a record names a book of this partition. The name is empty if it cannot be decoded."""
+        return partition_of(head.named_book) == self._partition
+
+    # Opening and closing the journal
 
     def _sequence(self) -> Turns:
-        """Write the journal as long as there are books; without books, only until the pending commands are written."""
+        """Take the journal over and write it, yielding before each transaction so that the worker can stop it.
+
+        With books, this reads all inputs until the last book has retired. Without, it reads only the pending commands.
+        """
         self._open_journal()
-        self._known_books = None  # the books are updated again, now that the journal is open
-        needed = self._is_needed()
-        self._check_journal()
+        self._registry_books = None  # forces a refresh, because the books depend on the journal's checkpoint
+        self._refresh_books()
+        reads_all_inputs = self._needs_all_inputs()
+        self._raise_if_journal_is_lost()
         self._report_crash()
-        self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
+        self._journal_clock = JournalClock(self._worker_clock, max(self._journal.last_times.values(), default=0))
+        if not reads_all_inputs:
+            self._set_offsets_for_next_book()
 
-        # Without books, only commands are read. The other offsets are set to where the next book should begin.
-        offsets = self._journal.offsets
-        if not needed and self._registry.retired.issuperset(self._journal.seqs):
-            for topic in offsets.keys() - {CONTROL}:
-                del offsets[topic]  # the next book begins later than the last one ended
-        if not needed and self._start == "latest":
-            self._mark_answers()
-
-        topics = INPUTS if needed else COMMANDS
-        passed = self._journal.passed
-        inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady, passed)
+        inputs = Subscription(
+            self._kafka,
+            self._readers,
+            INPUTS if reads_all_inputs else COMMANDS,
+            self._journal.offsets,
+            self._is_relevant,
+            self._worker_clock,
+            self._journal.read_ahead,
+        )
         try:
-            self._current_at = self._clock()
-            inputs.begin(self._start)
-            while self._is_needed() == needed and (needed or inputs.is_behind):
+            self._backlog_checked_at = self._journal_clock()
+            inputs.connect(self._start)
+            while True:
+                self._refresh_books()
+                needs_other_topics = self._needs_all_inputs() != reads_all_inputs
+                has_read_all_commands = not reads_all_inputs and not inputs.is_behind
+                if needs_other_topics or has_read_all_commands:
+                    break
                 yield 0
-                self._turn(inputs)
-            self._shut_down()  # it opens the journal again for its next book
-        except GeneratorExit:
-            self._shut_down()
+                self._journal_inputs(inputs)
+            self._record_shutdown()  # the caller opens the journal again for the next book
+        except GeneratorExit:  # the worker stops
+            self._record_shutdown()
             raise
         finally:
             inputs.close()
             self._journal.close()
             self._meter.forget()
 
-    def _shut_down(self) -> None:
-        """Leave a record by which the next sequencer knows that this one has not crashed."""
-        self._journal.has_shut_down = True
-        with suppress(KafkaError, KafkaException):  # another has taken over, or the cluster is gone
-            self._journal.write([])
-
-    def _report_crash(self) -> None:
-        """Warn the books whose last sequencer has died, or has lost the cluster."""
-        journal = self._journal
-        if not journal.has_shut_down:
-            books = sorted(self._books.keys() & journal.last.keys())
-            self._alerts += [crash_alert(book, journal.last[book], self._steady()) for book in books]
-        journal.has_shut_down = False
-
     def _open_journal(self) -> None:
-        """Take the journal over, and find out where its inputs continue."""
+        """Take the journal over from any other writer, and find out where its inputs continue."""
         self._intake.deployment = deployment(self._kafka)
-        recalled = self._journal.open()
-        self._intake.remember(recalled)
+        journaled_checksums = self._journal.open()
+        self._intake.remember(journaled_checksums)  # so that an input that is sent again counts once
         self._meter.resume(self._journal.seqs)
 
-        self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
-        if self._journal.rewind_replaced_commands(self._books, recalled, self._steady()):
-            self._alerts += [loss_alert(CONTROL, book, self._steady()) for book in self._books]
-            self._write([])  # a partition without books takes no turn that would save the offset
+        # If a topic was recreated or restored meanwhile, the saved offsets would skip new fills or commands.
+        self._journal.rewind_replaced_fills(self._books, journaled_checksums, self._worker_clock())
+        has_lost_commands = self._journal.rewind_replaced_commands(
+            self._books, journaled_checksums, self._worker_clock()
+        )
+        if has_lost_commands:
+            self._alerts += [loss_alert(CONTROL, book, self._worker_clock()) for book in self._books]
+            self._commit([])  # a partition without books may write nothing else that would save the offset
 
-    def _mark_answers(self) -> None:
-        """Save where fills and targets end before a book's first record, because the book reads them from there.
-
-        A strategy or a venue's executor may write as soon as the book has started, before this sequencer learns of it.
-        """
-        offsets = self._journal.offsets
-        unmarked = [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]
-        if unmarked:
-            bounds = bounds_of(self._kafka, current_partitions(self._kafka, unmarked))
-            for (topic, n), (_, end) in bounds.items():
-                offsets.setdefault(topic, {})[str(n)] = end
-
-    def _check_journal(self) -> None:
+    def _raise_if_journal_is_lost(self) -> None:
         """Raise KafkaError if the journal is empty but a desk has processed records of it.
 
         The books would otherwise start over.
         """
         if self._journal.seqs:
             return
-        lost = newest_progress(self._kafka, self._partition, self._start_times)
-        for name, progress in lost.items():
+        progress_by_book = newest_progress(self._kafka, self._partition, self._start_times)
+        for book, progress in progress_by_book.items():
             raise KafkaError(
                 f"topic {JOURNAL}, partition {self._partition} is empty, but a desk has processed entry "
-                f"{progress.seq:,} of {name}; restore the topic with `quorum ops lake restore`, or rename the book"
+                f"{progress.seq:,} of {book}; restore the topic with `quorum ops lake restore`, or rename the book"
             )
 
-    # One turn
+    def _report_crash(self) -> None:
+        """Queue a warning for each book if the previous sequencer ended without recording its shutdown."""
+        journal = self._journal
+        if not journal.has_shut_down:
+            for book in sorted(self._books.keys() & journal.last_times.keys()):
+                self._alerts.append(crash_alert(book, journal.last_times[book], self._worker_clock()))
+        journal.has_shut_down = False
 
-    def _turn(self, inputs: Subscription) -> None:
+    def _set_offsets_for_next_book(self) -> None:
+        """Set the input offsets of a partition without books to where its next book should begin."""
+        # The next book must not read the inputs from the time since the last one retired.
+        offsets = self._journal.offsets
+        if self._registry.retired.issuperset(self._journal.seqs):
+            for topic in offsets.keys() - {CONTROL}:
+                del offsets[topic]
+        if self._start != "latest":
+            return
+
+        # A strategy or a venue's executor may write as soon as a book has started, before this sequencer learns of it.
+        # So the book reads fills and targets from where they end now, before its first record.
+        topics_without_offset = [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]
+        if topics_without_offset:
+            bounds = bounds_of(self._kafka, current_partitions(self._kafka, topics_without_offset))
+            for (topic, number), (_, end_offset) in bounds.items():
+                offsets.setdefault(topic, {})[str(number)] = end_offset
+
+    def _record_shutdown(self) -> None:
+        """Leave a record by which the next sequencer knows that this one has not crashed."""
+        self._journal.has_shut_down = True
+        with suppress(KafkaError, KafkaException):  # another has taken over, or the cluster is gone
+            self._journal.write([])
+
+    # One transaction
+
+    def _journal_inputs(self, inputs: Subscription) -> None:
         """Journal the available inputs, add clock events if they are due, and write everything in one transaction."""
         # 1. Read. A sequencer that is not behind first gathers inputs, and waits no longer than its next clock event.
         wait_s = WAIT_S
         gather_s = 0.0
         if not inputs.is_behind:
-            wait_s = min(max((self._next_clock_at - self._clock()) / NS_PER_S, 0.0), WAIT_S)
+            wait_s = min(max((self._next_clock_at - self._journal_clock()) / NS_PER_S, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
         raw_records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._instruments)
-        now = self._clock()
+        now = self._journal_clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
-        latest = NEVER if self._clock.is_ahead else self._latest()
+
+        # While the journal is ahead of the clock, the true time is unknown, so no input counts as from the future.
+        latest_plausible = NEVER if self._journal_clock.is_ahead else self._latest_plausible_time()
 
         # 2. Accept or refuse each input.
         journaled: list[Event] = []
         seqs_before = dict(self._journal.seqs)
-        if inputs.deleted:
-            self._report_deleted(inputs.deleted, now, journaled)
-            inputs.deleted.clear()
+        if inputs.partitions_with_deletions:
+            self._report_deletions(inputs.partitions_with_deletions, now, journaled)
+            inputs.partitions_with_deletions.clear()
         for raw in raw_records:
-            self._process(raw, now, latest, journaled)
-        busy_books = len(self._journal.seqs.items() - seqs_before.items())
+            self._journal_or_refuse(raw, now, latest_plausible, journaled)
+        busy_book_count = len(self._journal.seqs.items() - seqs_before.items())
 
         # 3. Clock events that move the time wait until no older records are left on the inputs. But only a clock event
         # makes a desk place orders, so one follows at once after any input that may call for some.
-        if self._is_current(inputs, now) and now >= self._next_clock_at:
+        self._look_for_backlog(inputs, now)
+        if not inputs.is_behind and now >= self._next_clock_at:
             for book in self._start_times:
                 self._journal.append_clock(book, now, journaled)
             self._next_clock_at = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.lags())
         else:
-            for book in sorted(undecided(journaled, is_behind=inputs.is_behind) & self._start_times.keys()):
+            for book in sorted(books_to_decide(journaled, is_behind=inputs.is_behind) & self._start_times.keys()):
                 self._journal.end_moment(book, journaled)
         if journaled and not inputs.is_behind:
-            self._ask_strategies(journaled, now, latest)
+            self._ask_strategies(journaled, now, latest_plausible)
         self._meter.processed(raw.topic for raw in raw_records)
 
-        # 4. Write, and find out how long to gather inputs in the next turn.
+        # 4. Commit, and find out how long to gather inputs for the next transaction.
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
-        is_save_due = began_s > self._written_s + SAVE_S
-        if journaled or self._letters or self._alerts or is_save_due:
-            self._write(journaled)
-        if busy_books:
-            self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
+        is_checkpoint_due = began_s > self._written_s + SAVE_S
+        if journaled or self._dead_letters or self._alerts or is_checkpoint_due:
+            self._commit(journaled)
+        if busy_book_count > 0:
+            self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_book_count)
 
-    def _ask_strategies(self, journaled: list[Event], now: int, latest: int) -> None:
-        """Add the strategies' answers to the records that they answer, and let the desks decide on them at once."""
+    def _look_for_backlog(self, inputs: Subscription, now: int) -> None:
+        """Ask Kafka where the inputs end if this sequencer was held up, so that `inputs.is_behind` can be trusted."""
+        if inputs.is_behind:
+            return
+        was_held_up = now - self._backlog_checked_at > BEHIND_NS
+        if was_held_up:
+            inputs.extend_backlog()
+        self._backlog_checked_at = now
+
+    def _ask_strategies(self, journaled: list[Event], now: int, latest_plausible: int) -> None:
+        """Show the uncommitted records in `journaled` to the strategies, and append their answers to that list.
+
+        A bar and its answer are then committed together, which saves a round trip through the topic `targets`.
+        """
         if self._strategies is None:
             return
-        asked = len(journaled)
+
+        # The answers are validated like those that come on `targets`.
+        input_count = len(journaled)
         for answer in self._strategies.ask(journaled):
-            self._process(local_record(TARGETS, answer, self._partition, now), now, latest, journaled)
-        for book in sorted({journal_record.book for journal_record in journaled[asked:]}):
+            raw = local_record(TARGETS, answer, self._partition, now)
+            self._journal_or_refuse(raw, now, latest_plausible, journaled)
+
+        # A clock event makes each desk decide on its answers at once.
+        answered_books = {record.book for record in journaled[input_count:]}
+        for book in sorted(answered_books):
             self._journal.end_moment(book, journaled)
 
-    def _report_deleted(self, places: Sequence[PartitionId], now: int, journaled: list[Event]) -> None:
-        """Alert and halt the books that have begun. A halt is committed with the offsets that skip the loss."""
+    def _report_deletions(self, partitions: Sequence[PartitionId], now: int, journaled: list[Event]) -> None:
+        """Alert each book that may have lost records in these input partitions, and halt it after a critical loss.
+
+        The halts are appended to `journaled`, so that they are committed with the offsets that skip the loss.
+        """
         journal = self._journal
         for book in journal.seqs:
-            topics = {topic for topic, n in places if may_affect(self._books.get(book), topic, n)}
+            topics = {topic for topic, number in partitions if may_affect(self._books.get(book), topic, number)}
             for topic in sorted(topics):
                 self._alerts.append(deletion_alert(topic, book, now))
-                if topic in HALTING:
-                    self._deletions[book] = topic, self._steady()
-                    halt = deletion_halt(topic, book, journal.seqs[book], journal.last.get(book, now))
+
+                # Without a fill or a command, the book may be wrong about its positions, or may have missed a kill.
+                if topic in HALTING_TOPICS:
+                    self._last_deletions[book] = _Deletion(topic, reported_at=self._worker_clock())
+                    halt = deletion_halt(topic, book, journal.seqs[book], journal.last_times.get(book, now))
                     journal.append(halt, book, now, journaled)
 
-    def _keep_halted(self, resume: BookResumed, book: str, journaled: list[Event]) -> None:
-        """Halt a book again if its operator has resumed it before a deletion was reported."""
-        topic, reported_at = self._deletions.get(book, ("", 0))
-        if resume.observed_at < reported_at:
-            journal = self._journal
-            halt = deletion_halt(topic, book, journal.seqs[book], journal.last[book])
-            journaled.append(journal.entry(halt, book))
+    def _halt_again_if_resumed_early(self, resume: BookResumed, book: str, journaled: list[Event]) -> None:
+        """Append another halt to `journaled` if the operator sent `resume` before a deletion of inputs was reported.
 
-    def _is_current(self, inputs: Subscription, now: int) -> bool:
-        """Return whether no records from before `now` are left on the inputs.
-
-        After a delay of more than `BEHIND_NS`, this asks Kafka for the current ends of the inputs.
+        The operator could not know of that loss, so the resume must not lift its halt.
         """
-        if inputs.is_behind:
-            return False
-        if now - self._current_at > BEHIND_NS:
-            inputs.extend_backlog()
-        self._current_at = now
-        return not inputs.is_behind
+        deletion = self._last_deletions.get(book)
+        if deletion is not None and resume.observed_at < deletion.reported_at:
+            journal = self._journal
+            halt = deletion_halt(deletion.topic, book, journal.seqs[book], journal.last_times[book])
+            journaled.append(journal.next_record(halt, book))
 
-    def _is_relevant(self, topic: str, head: RecordHead) -> bool:
-        """Return whether a record concerns a book of this partition, or this sequencer has to refuse it."""
-        if topic in PUBLIC:
-            if not self._intake.is_unread(topic, head):
-                return head.key in self._instruments or not head.is_market_data_on(topic)
-            if self._refuses_for_all:
-                self._meter.unread(topic)
-            return False
+    def _is_relevant(self, topic: str, head: InputHead) -> bool:
+        """Return whether this sequencer must decode an input record, for one of its books or in order to refuse it.
+
+        Market data and texts that no book reads are counted in the metrics.
+        """
+        if topic in PUBLIC:  # market data and texts, which go to every book that reads their key
+            if self._intake.is_unread(topic, head):
+                if self._refuses_for_all:  # one sequencer counts for all
+                    self._meter.unread(topic)
+                return False
+            # Each sequencer validates the prices of its books only, so that none has to decode all.
+            return head.key in self._instruments or not head.is_market_data_on(topic)
 
         if topic == CONTROL:
             return self._is_for_partition(head)
-        is_stray_fill = topic == FILLS and head.name not in self._all_names  # it may still be one of our books'
-        return self._refuses_for_all or is_stray_fill or self._intake.knows(head.name)
 
-    def _process(self, raw: RawRecord, now: int, latest: int, journaled: list[Event]) -> None:
-        """Journal an input for each of our books that it concerns, or refuse it if that is this sequencer's task."""
-        accepted = self._intake.accept(raw, now, latest)
+        # A fill that names no known book may still be for one of this partition's, which it must then halt.
+        is_stray_fill = topic == FILLS and head.named_book not in self._all_book_names
+        return self._refuses_for_all or is_stray_fill or self._intake.is_active_book(head.named_book)
+
+    def _journal_or_refuse(self, raw: RawRecord, now: int, latest_plausible: int, journaled: list[Event]) -> None:
+        """Validate an input, and append it to `journaled` for each of this partition's books that it concerns.
+
+        An input is refused if it is invalid, a duplicate, or dated after the time `latest_plausible`.
+        """
+        accepted = self._intake.accept(raw, now, latest_plausible)
         if isinstance(accepted, RecordRefused):
-            self._refuse(raw, accepted, max(now, latest))
-            for halt in halts_after(accepted, list(self._books.values()), self._all_names, self._journal.last):
+            self._queue_dead_letter(raw, accepted, max(now, latest_plausible))
+            # A refused fill halts the books that it may belong to, because money may have moved.
+            halts = halts_after(accepted, list(self._books.values()), self._all_book_names, self._journal.last_times)
+            for halt in halts:
                 self._journal.append(halt, halt.book, now, journaled)
             return
         event, books = accepted
@@ -475,46 +512,53 @@ class Sequencer(WorkerService):
         if partition_of(book) != self._partition:
             return
         self._journal.append(event, book, now, journaled)
-        self._note_landmark(raw, event, book)
-        if type(event) is BookResumed:
-            self._keep_halted(event, book, journaled)
-        if raw.topic == CONTROL and raw.partition:
-            journaled.append(self._journal.entry(_halt_after(event, book, raw.partition), book))
 
-    def _refuse(self, raw: RawRecord, letter: RecordRefused, latest: int) -> None:
+        # The executor recovers from its book's partition of `fills`, and must notice if its newest record is lost.
+        is_in_books_partition = raw.topic == FILLS and raw.partition == self._partition
+        if is_in_books_partition and is_from_executor(event, self._books.get(event.book)):
+            self._journal.advance_landmarks(book, event.id, raw.offset)
+
+        if type(event) is BookResumed:
+            self._halt_again_if_resumed_early(event, book, journaled)
+
+        # Commands are in order only if all of them come in partition 0.
+        if raw.topic == CONTROL and raw.partition != 0:
+            halt = _misplaced_command_halt(event, book, raw.partition)
+            journaled.append(self._journal.next_record(halt, book))
+
+    def _queue_dead_letter(self, raw: RawRecord, letter: RecordRefused, latest_plausible: int) -> None:
         """Queue a refused input's dead letter and any alert about it, unless that is another sequencer's task.
 
-        `latest` is the latest time that could be true, in ns.
+        `latest_plausible` is the latest time that could be true.
         """
-        # A new book's strategy may answer before other partitions know the book.
+        # A new book's strategy may answer before other partitions know the book. Its answer's id begins with the book.
         head = head_of(raw.value)
-        is_from_host = raw.topic == TARGETS and letter.key.startswith(f"{head.name}/")
-        if is_from_host and not (self._intake.knows(head.name) or self._is_for_partition(head)):
+        book = head.named_book
+        is_strategy_answer = raw.topic == TARGETS and letter.key.startswith(f"{book}/")
+        if is_strategy_answer and not (self._intake.is_active_book(book) or self._is_for_partition(head)):
             return
 
-        is_early = is_in_the_future(raw.topic, head.observed_at, latest)
-        is_own = raw.topic == CONTROL or head.is_market_data_on(raw.topic)
-        if self._refuses_for_all or is_own or is_early:
-            self._letters.append(letter)
-            if alert := alert_about(letter, self._intake.concerned(raw.topic, head.name)):
+        # One sequencer refuses for all. But it does not read the others' commands and prices, and by its clock a
+        # record may not be from the future.
+        is_from_the_future = is_in_the_future(raw.topic, head.observed_at, latest_plausible)
+        is_command_or_price = raw.topic == CONTROL or head.is_market_data_on(raw.topic)
+        if self._refuses_for_all or is_command_or_price or is_from_the_future:
+            self._dead_letters.append(letter)
+            alert = alert_about(letter, self._intake.book_to_alert(raw.topic, book))
+            if alert:
                 self._alerts.append(alert)
 
-    def _note_landmark(self, raw: RawRecord, event: Event, book: str) -> None:
-        """Note the newest record of an executor's history. Executors read only their book's partition."""
-        is_own_partition = raw.topic == FILLS and raw.partition == self._partition
-        if is_own_partition and is_from_executor(event, self._books.get(event.book)):
-            self._journal.note_execution(book, event.id, raw.offset)
-
-    def _write(self, journaled: list[Event]) -> None:
-        """Publish the queued dead letters and alerts, and commit journal records with the input offsets."""
-        self._alerts += [loss_alert(FILLS, book, self._clock()) for book in self._journal.check_fills()]
-        self._journal.write(journaled, [*self._letters, *self._alerts])
+    def _commit(self, journaled: list[Event]) -> None:
+        """Publish the queued dead letters and alerts, and commit journal records together with the input offsets."""
+        for book in self._journal.pop_books_with_lost_fills():
+            self._alerts.append(loss_alert(FILLS, book, self._journal_clock()))
+        self._journal.write(journaled, [*self._dead_letters, *self._alerts])
         self._written_s = time.monotonic()
         if journaled and self._strategies:
-            self._strategies.on_commit(JournalBatch(journaled, self._journal.end))
+            self._strategies.on_commit(JournalBatch(journaled, self._journal.end_offset))
 
-        self.entries += len(journaled)
-        self.refused += len(self._letters)
-        self._meter.wrote(self._journal.seqs, self._letters)
-        self._letters.clear()
+        self.journaled_count += len(journaled)
+        self.refused_count += len(self._dead_letters)
+        self._meter.wrote(self._journal.seqs, self._dead_letters)
+        self._dead_letters.clear()
         self._alerts.clear()

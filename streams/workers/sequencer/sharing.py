@@ -1,10 +1,10 @@
 """Lets the sequencers of a worker read the inputs once, instead of once each.
 
-A sequencer begins with a reader of its own, at its own offsets. It moves to another reader that has passed those
-offsets and still has the records since. So sequencers end up together, but none waits for another's backlog. One that
-falls too far behind, or whose reader has failed or lacks partitions that were added, begins again with its own.
+A sequencer's `Subscription` begins with a new reader, at its saved offsets. It moves to another reader that has passed
+those offsets and still has the records since. So sequencers end up together, but none waits for another's backlog. One
+that falls too far behind, or whose reader has failed or lacks partitions that were added, begins again with a new one.
 
-There is no reading thread: whichever sequencer needs records reads them for all. No thread blocks with the lock held.
+There is no reading thread: whichever sequencer needs records reads them for all. Nobody blocks while it has the lock.
 """
 
 import threading
@@ -15,15 +15,15 @@ from collections.abc import Set as AbstractSet
 from itertools import chain, islice
 from logging import getLogger
 from operator import le
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, InputPartitions, Position, size_of
-from quorum.streams.workers.sequencer.intake import RecordHead
+from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, InputPartitions, Offsets, size_of
+from quorum.streams.workers.sequencer.intake import InputHead
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""
@@ -36,88 +36,121 @@ ENDS_S = 1.0
 log = getLogger("quorum.inputs")
 
 
-class _Batch:
-    """The records of one read, in order, and the positions before and after them."""
+def _has_reached(offsets: Offsets, other: Offsets) -> bool:
+    """Return whether `offsets` are at or after `other` in every partition."""
+    return all(map(le, other, offsets))
 
-    def __init__(self, records: list[tuple[RawRecord, RecordHead]], start: Position, inputs: InputPartitions) -> None:
+
+class _Batch:
+    """The records of one read, in order, and the offsets before and after them."""
+
+    def __init__(
+        self, records: list[tuple[RawRecord, InputHead]], start_offsets: Offsets, inputs: InputPartitions
+    ) -> None:
+        """Index `records`, which `inputs` has just returned."""
         self._records = records
-        self.start = start
-        self.end = inputs.position
+        self.start_offsets = start_offsets
+        self.end_offsets = inputs.next_offsets
         self.checkpoint = inputs.checkpoint
 
         # Prices are indexed by instrument, so that no sequencer has to look at those of the others.
-        self.size = BATCH_BYTES
-        self._prices: dict[str, list[int]] = {}
-        self._others: list[int] = []
+        self.size_bytes = BATCH_BYTES
+        self._price_indexes: dict[str, list[int]] = {}
+        self._other_indexes: list[int] = []
         for index, (record, head) in enumerate(records):
-            self.size += 2 * size_of(record.value)  # with its decoded event
+            self.size_bytes += 2 * size_of(record.value)  # with its decoded event
             if head.is_market_data_on(record.topic):
-                self._prices.setdefault(head.key, []).append(index)
+                self._price_indexes.setdefault(head.key, []).append(index)
             else:
-                self._others.append(index)
+                self._other_indexes.append(index)
 
-    def about(
-        self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, RecordHead], bool]
+    def select(
+        self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, InputHead], bool]
     ) -> list[RawRecord]:
-        """Return the prices of these instruments, and the other records that are relevant. With None, all are asked."""
+        """Return, in order, the market data of these instruments and the other records that pass `is_relevant`.
+
+        If `instruments` is None, `is_relevant` decides on the market data too.
+        """
         records = self._records
         if instruments is None:
             return [record for record, head in records if is_relevant(record.topic, head)]
 
-        others = []
-        for index in self._others:
+        relevant_indexes = []
+        for index in self._other_indexes:
             record, head = records[index]
             if is_relevant(record.topic, head):
-                others.append(index)
-        prices = [self._prices[key] for key in self._prices.keys() & instruments]
-        chosen = [records[index] for index in sorted(chain(others, *prices))]
-        return [record for record, _ in chosen]
+                relevant_indexes.append(index)
+        price_indexes = [self._price_indexes[instrument] for instrument in self._price_indexes.keys() & instruments]
+
+        selected = [records[index] for index in sorted(chain(relevant_indexes, *price_indexes))]
+        return [record for record, _ in selected]
 
 
-class _Reader:
-    """A consumer of the inputs, and its newest batches. The lock of `Readers` guards all but `inputs`."""
+class _ActiveRead(NamedTuple):
+    """A read that one sequencer is doing for all."""
+
+    began_s: float
+    done: threading.Event
+
+
+class _SharedReader:
+    """A consumer of the inputs, and its newest batches. The lock of `Readers` guards all but `inputs`.
+
+    Batches are numbered from 0 in the order in which they were read.
+    """
 
     def __init__(self, inputs: InputPartitions) -> None:
         self.inputs = inputs
         self.batches = deque[_Batch]()
-        self.start = inputs.position
-        self.end = self.start
-        """Positions before and after the batches."""
-        self.dropped = 0
-        """Number of batches dropped so far, which is also the number of the first one in `batches`."""
-        self.size = 0
-        """Memory that the batches take, in bytes."""
-        self.taken: dict[Subscription, int] = {}
-        """Number of the next batch of each sequencer."""
-        self.ends: list[Position] = []
-        """Ends of the inputs that the next read adds to the backlog."""
-        self.fetched_ends: list[tuple[str, int, int]] = []
-        self.fetched_at_s = 0.0
-        self.reading: tuple[float, threading.Event] | None = None
-        """When the read in progress began, and an event that is set when it ends."""
+        self.start_offsets = inputs.next_offsets
+        self.end_offsets = self.start_offsets
+        """The offsets before and after `batches`."""
+        self.first_batch_number = 0
+        """The number of the first batch in `batches`. The earlier ones have been dropped."""
+        self.size_bytes = 0
+        self.next_batch_numbers: dict[Subscription, int] = {}
+        """The subscriptions that use this reader, each with the number of the next batch that it needs."""
+
+        self.active_read: _ActiveRead | None = None
+        self.pending_backlog_ends: list[Offsets] = []
+        """End offsets up to which the next read must extend the backlog."""
         self.is_behind = inputs.is_behind
         self.has_failed = False
-        self.grown_topics: list[str] = []
 
-    def add(self, batch: _Batch, *, keep_taken: bool) -> None:
-        """Add a batch, and drop those that no longer fit or that nobody needs."""
-        needed = 0 if keep_taken else min(self.taken.values())
-        while self.batches and (self.size > MAX_KEPT_BYTES or self.dropped < needed):
+        self.cached_ends: list[tuple[str, int, int]] = []
+        """The topic, partition and end offset of each input, as of a recent read."""
+        self.grown_topics: list[str] = []
+        self.ends_cached_s = 0.0
+
+    def add(self, batch: _Batch, *, keep_consumed: bool) -> None:
+        """Append a batch. Drop the oldest ones if memory is short, or if all subscriptions have consumed them.
+
+        `keep_consumed` keeps those while there is memory, so that another reader's subscriptions can move here.
+        """
+        first_needed_number = 0 if keep_consumed else min(self.next_batch_numbers.values())
+        while self.batches and (self.size_bytes > MAX_KEPT_BYTES or self.first_batch_number < first_needed_number):
             oldest = self.batches.popleft()
-            self.size -= oldest.size
-            self.start = oldest.end
-            self.dropped += 1
+            self.size_bytes -= oldest.size_bytes
+            self.start_offsets = oldest.end_offsets
+            self.first_batch_number += 1
 
         self.batches.append(batch)
-        self.size += batch.size
-        self.end = batch.end
+        self.size_bytes += batch.size_bytes
+        self.end_offsets = batch.end_offsets
 
-    def has_batches_for(self, sequencer: Subscription) -> bool:
-        return self.taken[sequencer] < self.dropped + len(self.batches)
+    def has_batches_for(self, subscription: Subscription) -> bool:
+        """Return whether this reader has read batches that a subscription has not consumed."""
+        return self.next_batch_numbers[subscription] < self.first_batch_number + len(self.batches)
 
-    def covers(self, position: Position) -> bool:
-        """Return whether this reader has passed a position, and has kept all records since."""
-        return not self.has_failed and all(map(le, self.start, position)) and all(map(le, position, self.end))
+    def can_continue_from(self, offsets: Offsets) -> bool:
+        """Return whether this reader has passed these offsets, and has kept all records since."""
+        if self.has_failed:
+            return False
+        return _has_reached(offsets, self.start_offsets) and _has_reached(self.end_offsets, offsets)
+
+    def is_stalled(self) -> bool:
+        """Return whether a read is stuck, so that records may be waiting."""
+        return self.active_read is not None and time.monotonic() - self.active_read.began_s > STALLED_S
 
 
 class Readers:
@@ -126,14 +159,13 @@ class Readers:
     def __init__(self) -> None:
         """Start without any."""
         self.lock = threading.Lock()
-        self.open: list[_Reader] = []
+        self.open: list[_SharedReader] = []
 
 
 class Subscription:
     """Reads the input topics for one sequencer, the worker that orders a book's inputs into its journal.
 
-    Subscriptions share a Kafka reader where they can. Each updates its own `offsets`, which are the next offsets to
-    read in each partition.
+    Subscriptions share a Kafka reader where they can, but each has offsets for itself.
     """
 
     def __init__(
@@ -141,71 +173,80 @@ class Subscription:
         kafka: Kafka,
         readers: Readers,
         topics: Sequence[Topic],
-        offsets: dict[str, dict[str, int]],
-        is_relevant: Callable[[str, RecordHead], bool],
+        saved_offsets: dict[str, dict[str, int]],
+        is_relevant: Callable[[str, InputHead], bool],
         clock: Callable[[], int],
-        passed: dict[str, dict[str, int]],
+        read_ahead: dict[str, dict[str, int]],
     ) -> None:
-        """Prepare to read; `begin` connects. `is_relevant` returns whether to keep a record, given topic and head.
+        """Prepare to read; `connect` starts. `is_relevant` returns whether to keep a record, given topic and head.
 
-        `passed` is kept at how far reading has come, where that is beyond `offsets`. Save the two together.
+        The subscription updates two of the caller's dictionaries, by topic and partition, which must be saved together:
+        `saved_offsets` says where to resume, and `read_ahead` how far reading has come where that is further.
         """
         self._kafka = kafka
         self._readers = readers
         self._topics = topics
-        self._offsets = offsets
+        self._saved_offsets = saved_offsets
+        self._read_ahead = read_ahead
         self._is_relevant = is_relevant
         self._clock = clock
-        self._passed = passed
-        self.deleted: list[PartitionId] = []
-        """Partitions that have lost unread records. The caller reports and clears them before it saves `offsets`."""
-        self._position: Position = ()
-        self._checkpoint: Position = ()
+        self._next_offsets: Offsets = ()
+        """The next offsets to return; empty before `connect`."""
+        self._checkpoint: Offsets = ()
+        self.partitions_with_deletions: list[PartitionId] = []
+        """The partitions that have lost unread records. The caller reports and clears them before it saves offsets."""
         self.is_behind = False
         """Whether more records are known to be waiting."""
 
-    def begin(self, start: Literal["earliest", "latest"]) -> None:
-        """Open a new reader of the input topics, at `offsets`; a partition without an offset begins at `start`.
+    def connect(self, start: Literal["earliest", "latest"]) -> None:
+        """Leave any previous reader, and open a new one at the saved offsets. A topic without any begins at `start`.
 
         Raises KafkaError if the cluster does not answer.
         """
-        reader = _Reader(InputPartitions(self._kafka, self._topics, self._offsets, start, self._clock))
+        reader = _SharedReader(InputPartitions(self._kafka, self._topics, self._saved_offsets, start, self._clock))
         self.close()
-        reader.taken[self] = 0
+        reader.next_batch_numbers[self] = 0
         self._reader = reader
         self.is_behind = reader.is_behind
 
-        self._find_deleted(reader.start)
-        self._advance(reader.start, reader.start)
+        self._detect_deletions(reader.start_offsets)
+        self._advance(next_offsets=reader.start_offsets, checkpoint=reader.start_offsets)
+
+        # From now on, other subscriptions may move to this reader.
         with self._readers.lock:
             self._readers.open.append(reader)
 
-    def _find_deleted(self, start: Position) -> None:
-        """Note where a new reader starts after what was read. A topic that was never read has lost nothing."""
-        for (topic, n), first in zip(self._reader.inputs.places, start, strict=True):
-            if offsets := self._offsets.get(topic):
-                read = max(offsets.get(str(n), 0), self._passed.get(topic, {}).get(str(n), 0))
-                if first > read:
-                    where = {"topic": topic, "partition": n, "from": read, "to": first}
-                    log.warning("input records were deleted before they were read", extra=where)
-                    self.deleted.append((topic, n))
+    def _detect_deletions(self, start_offsets: Offsets) -> None:
+        """List the partitions in which a new reader has to start after unread records, because Kafka deleted them."""
+        for (topic, number), start_offset in zip(self._reader.inputs.partitions, start_offsets, strict=True):
+            topic_offsets = self._saved_offsets.get(topic)
+            if not topic_offsets:  # a topic that was never read has lost nothing
+                continue
+
+            saved_offset = topic_offsets.get(str(number), 0)
+            read_until = max(saved_offset, self._read_ahead.get(topic, {}).get(str(number), 0))
+            if start_offset > read_until:
+                where = {"topic": topic, "partition": number, "from": read_until, "to": start_offset}
+                log.warning("input records were deleted before they were read", extra=where)
+                self.partitions_with_deletions.append((topic, number))
 
     def close(self) -> None:
-        """Leave the reader, and disconnect it if nobody else uses it."""
-        if not self._position:
-            return  # it has not begun
+        """Leave the shared reader, and disconnect it if nobody else uses it."""
+        if not self._next_offsets:
+            return  # it has never connected
         with self._readers.lock:
-            is_unused = self._leave()
+            is_unused = self._leave_reader()
         if is_unused:
             self._reader.inputs.close()
 
-    def _leave(self) -> bool:
-        """Leave the reader, and return whether nobody uses it now. The caller holds the lock."""
+    def _leave_reader(self) -> bool:
+        """Leave the shared reader, and return whether nobody uses it now. The caller holds the lock."""
         reader = self._reader
-        del reader.taken[self]
-        if not reader.taken:
+        del reader.next_batch_numbers[self]
+        is_unused = not reader.next_batch_numbers
+        if is_unused:
             self._readers.open.remove(reader)
-        return not reader.taken
+        return is_unused
 
     def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[RawRecord]:
         """Return the next input records in order. Gather them for `gather_s`; if none came, wait up to `wait_s`.
@@ -213,153 +254,184 @@ class Subscription:
         Market data is filtered by `instruments`, and other records by the subscription's `is_relevant` function. If
         `instruments` is None, that function filters all records.
         """
-        if gather_s:
+        if gather_s > 0:
             time.sleep(gather_s)
         self._choose_reader()
-        self._read(max(wait_s - gather_s, 0.0))
-        return self._take(instruments)
+        self._read_or_wait(max(wait_s - gather_s, 0.0))
+        return self._consume_batches(instruments)
 
     def extend_backlog(self) -> None:
         """Treat all records now on the input topics as a backlog, which is merged by time. Raises KafkaError."""
         reader = self._reader
-        ends = reader.inputs.current_ends()
+        current_ends = reader.inputs.current_ends()
         with self._readers.lock:
-            if not all(map(le, ends, reader.end)):
-                reader.ends.append(ends)
+            # Another sequencer may be reading now, so the ends wait for the next read.
+            if not _has_reached(reader.end_offsets, current_ends):
+                reader.pending_backlog_ends.append(current_ends)
                 reader.is_behind = True
             self.is_behind = reader.is_behind or reader.has_batches_for(self)
 
     def lags(self) -> list[tuple[str, int, int]]:
-        """Return topic, partition and number of offsets left of each input whose end is known, as of a recent read.
+        """Return topic, partition and number of unread offsets of each input whose end is known, as of a recent read.
 
         The consumer is not asked, because any call to it waits while another sequencer polls.
         """
-        taken = dict(zip(self._reader.inputs.places, self._position, strict=True))
-        return [(topic, n, max(end - taken[topic, n], 0)) for topic, n, end in self._reader.fetched_ends if end >= 0]
+        next_offsets = dict(zip(self._reader.inputs.partitions, self._next_offsets, strict=True))
+        lags = []
+        for topic, number, end_offset in self._reader.cached_ends:
+            if end_offset >= 0:  # negative if unknown
+                lags.append((topic, number, max(end_offset - next_offsets[topic, number], 0)))
+        return lags
 
     def _choose_reader(self) -> None:
-        """Move to a reader with at least as many sequencers, if there is one here. Replace one that has run ahead.
+        """Move to another sequencer's reader if possible, or open a new one if the present one no longer serves.
 
-        Raises KafkaError if ours has failed: a topic may have been replaced, so the offsets have to be checked.
+        Raises KafkaError if the present one has failed: a topic may have been replaced, so the offsets need a check.
         """
-        own = self._reader
-        if own.has_failed:
+        reader = self._reader
+        if reader.has_failed:
             raise KafkaError("reading the inputs has failed in another sequencer of this worker, whose error says why")
-        if own.grown_topics:
-            log.info("reading added partitions", extra={"topics": own.grown_topics})
-            self.begin("earliest")
+        if reader.grown_topics:
+            log.info("reading added partitions", extra={"topics": reader.grown_topics})
+            self.connect("earliest")
             return
 
-        # A sequencer is lost if its reader has dropped batches that it has not taken. Then a smaller reader will do.
         with self._readers.lock:
-            is_lost = own.taken[self] < own.dropped
-            others = (
-                each for each in self._readers.open if each is not own and each.inputs.places == own.inputs.places
-            )
-            larger = (each for each in others if is_lost or len(each.taken) >= len(own.taken))
-            other = next((each for each in larger if each.covers(self._position)), None)
+            # A reader drops batches when memory is short, even if a slow sequencer still needs them.
+            has_missed_batches = reader.next_batch_numbers[self] < reader.first_batch_number
+            # Moving only to readers that are no smaller brings all sequencers together. After a miss, any will do.
+            other = self._find_other_reader(0 if has_missed_batches else len(reader.next_batch_numbers))
             is_unused = False
             if other is not None:
-                is_unused = self._leave()
-                other.taken[self] = other.dropped
+                is_unused = self._leave_reader()
+                other.next_batch_numbers[self] = other.first_batch_number
                 self._reader = other
 
         # These calls can block, so they come after the lock is released.
         if is_unused:
-            own.inputs.close()
+            reader.inputs.close()
         if other is not None:
-            self.extend_backlog()  # it may not know of a backlog that ours had found
-        elif is_lost:
-            self.begin("earliest")
+            self.extend_backlog()  # it may not know of a backlog that the previous one had found
+        elif has_missed_batches:
+            self.connect("earliest")
 
-    def _read(self, wait_s: float) -> None:
-        """Read for all, or wait for the sequencer that does."""
+    def _find_other_reader(self, min_subscriptions: int) -> _SharedReader | None:
+        """Return another reader of the same partitions that has the records that this subscription needs next.
+
+        It must have at least `min_subscriptions`. The caller holds the lock.
+        """
+        for other in self._readers.open:
+            if other is self._reader or other.inputs.partitions != self._reader.inputs.partitions:
+                continue
+            if len(other.next_batch_numbers) >= min_subscriptions and other.can_continue_from(self._next_offsets):
+                return other
+        return None
+
+    def _read_or_wait(self, wait_s: float) -> None:
+        """Read the next batch for all of the reader's sequencers, or wait up to `wait_s` for the one that does."""
         reader = self._reader
         done = threading.Event()
         with self._readers.lock:
+            # In a backlog, a sequencer first consumes the batches that are there.
             has_batches = reader.has_batches_for(self)
-            reading = reader.reading
             if reader.has_failed or (has_batches and reader.is_behind):
                 return
+
+            # It does not wait if it has work: records to journal, or the clock events after a backlog.
             has_caught_up = self.is_behind and not reader.is_behind
-            if has_batches or (has_caught_up and not _is_stalled(reader)):
+            if has_batches or (has_caught_up and not reader.is_stalled()):
                 wait_s = 0.0
-            if reading is None:
-                reader.reading = time.monotonic(), done
-                ends = reader.ends
-                reader.ends = []
 
-        # Another sequencer is already reading.
-        if reading is not None:
-            _, other_is_done = reading
-            if wait_s:
-                other_is_done.wait(wait_s)
-            return
+            other_read = reader.active_read
+            if other_read is None:
+                reader.active_read = _ActiveRead(time.monotonic(), done)
+                backlog_ends = reader.pending_backlog_ends
+                reader.pending_backlog_ends = []
 
-        # This one reads. If that raises, `batch` stays None, and the reader has failed for all who use it.
+        if other_read is None:
+            self._read_for_all(backlog_ends, wait_s, done)
+        elif wait_s > 0:
+            other_read.done.wait(wait_s)
+
+    def _read_for_all(self, backlog_ends: Sequence[Offsets], wait_s: float, done: threading.Event) -> None:
+        """Poll Kafka, add the records to the shared reader as a batch, and set `done` to wake the other sequencers.
+
+        The backlog is first extended to `backlog_ends`. If this raises, the reader has failed for all who use it.
+        """
+        reader = self._reader
         batch = None
         try:
-            for each in ends:
-                reader.inputs.extend_backlog(each)
-            records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
-            if time.monotonic() > reader.fetched_at_s + ENDS_S:
-                reader.fetched_ends = list(reader.inputs.ends())
-                reader.fetched_at_s = time.monotonic()
+            for end_offsets in backlog_ends:
+                reader.inputs.extend_backlog(end_offsets)
+            # If a suspected backlog turns out to be empty, the sequencers should learn that at once.
+            is_backlog_empty = bool(backlog_ends) and not reader.inputs.is_behind
+            records = reader.inputs.poll(0.0 if is_backlog_empty else wait_s)
+
+            # Only the reading thread may ask the consumer, so it does that for the others too.
+            if time.monotonic() > reader.ends_cached_s + ENDS_S:
+                reader.cached_ends = list(reader.inputs.cached_ends())
+                reader.ends_cached_s = time.monotonic()
                 reader.grown_topics = reader.inputs.grown_topics
-            batch = _Batch(records, reader.end, reader.inputs)
+            batch = _Batch(records, reader.end_offsets, reader.inputs)
         finally:
             with self._readers.lock:
-                if batch is not None and batch.end != reader.end:
-                    reader.add(batch, keep_taken=len(self._readers.open) > 1)
-                reader.reading = None
+                if batch is not None and batch.end_offsets != reader.end_offsets:
+                    reader.add(batch, keep_consumed=len(self._readers.open) > 1)
+                reader.active_read = None
                 reader.has_failed = batch is None
-                reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.ends)
+                reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.pending_backlog_ends)
             done.set()
 
-    def _take(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
-        """Return this sequencer's records from the batches that it has not taken yet, and advance its offsets."""
+    def _consume_batches(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
+        """Return this sequencer's records from the shared reader's new batches, and advance its offsets past them.
+
+        Of the market data, only that of `instruments` is returned, unless that is None.
+        """
         reader = self._reader
         with self._readers.lock:
-            first = reader.taken[self] - reader.dropped  # negative if batches that it needs were dropped
-            batches = list(islice(reader.batches, first, None)) if first >= 0 else []
-            self.is_behind = first < 0 or reader.is_behind or _is_stalled(reader)
+            # If batches that it needs were dropped, it consumes nothing; the next poll finds it another reader.
+            first_index = reader.next_batch_numbers[self] - reader.first_batch_number
+            has_missed_batches = first_index < 0
+            batches = [] if has_missed_batches else list(islice(reader.batches, first_index, None))
+            self.is_behind = has_missed_batches or reader.is_behind or reader.is_stalled()
 
         records: list[RawRecord] = []
-        taken = 0
+        consumed_count = 0
         for batch in batches:
             if len(records) >= MAX_RECORDS:
                 self.is_behind = True
                 break
-            found = batch.about(instruments, self._is_relevant)
-            if not all(map(le, self._position, batch.start)):  # it has read some of these with another reader
-                found = [each for each in found if each.offset >= self._offsets[each.topic][str(each.partition)]]
-            records += found
-            taken += 1
+            selected = batch.select(instruments, self._is_relevant)
 
-        if taken:
-            last = batches[taken - 1]
-            position = tuple(map(max, self._position, last.end))
-            checkpoint = tuple(map(max, self._checkpoint, last.checkpoint))
-            self._advance(position, checkpoint)
+            # After a move between readers, it may have had some of these records from the previous one.
+            if not _has_reached(batch.start_offsets, self._next_offsets):
+                offsets = self._saved_offsets
+                selected = [raw for raw in selected if raw.offset >= offsets[raw.topic][str(raw.partition)]]
+            records += selected
+            consumed_count += 1
+
+        if consumed_count > 0:
+            last_batch = batches[consumed_count - 1]
+            next_offsets = tuple(map(max, self._next_offsets, last_batch.end_offsets))
+            checkpoint = tuple(map(max, self._checkpoint, last_batch.checkpoint))
+            self._advance(next_offsets, checkpoint)
             with self._readers.lock:
-                reader.taken[self] += taken
+                reader.next_batch_numbers[self] += consumed_count
         return records
 
-    def _advance(self, position: Position, checkpoint: Position) -> None:
-        """Set `offsets` to the checkpoint, and note in `passed` where the position lies beyond it."""
-        self._position = position
+    def _advance(self, next_offsets: Offsets, checkpoint: Offsets) -> None:
+        """Move to `next_offsets`, and write the `checkpoint` into the offsets that the sequencer saves.
+
+        The two differ in topics of fills, where the checkpoint stays before trailing transaction markers. There the
+        offset that was really reached is saved too, so that a later deletion of only those markers raises no alarm.
+        """
+        self._next_offsets = next_offsets
         self._checkpoint = checkpoint
 
-        for (topic, n), offset, read in zip(self._reader.inputs.places, checkpoint, position, strict=True):
-            self._offsets.setdefault(topic, {})[str(n)] = offset
-            if read > offset:
-                self._passed.setdefault(topic, {})[str(n)] = read
-            elif topic in self._passed:
-                self._passed[topic].pop(str(n), None)
-
-
-def _is_stalled(reader: _Reader) -> bool:
-    if reader.reading is None:
-        return False
-    began_s, _ = reader.reading
-    return time.monotonic() - began_s > STALLED_S
+        partitions = self._reader.inputs.partitions
+        for (topic, number), saved_offset, next_offset in zip(partitions, checkpoint, next_offsets, strict=True):
+            self._saved_offsets.setdefault(topic, {})[str(number)] = saved_offset
+            if next_offset > saved_offset:
+                self._read_ahead.setdefault(topic, {})[str(number)] = next_offset
+            elif topic in self._read_ahead:
+                self._read_ahead[topic].pop(str(number), None)

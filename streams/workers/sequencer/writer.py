@@ -1,8 +1,8 @@
-"""Writes a journal partition: journal records and input positions, in one transaction.
+"""Writes a journal partition: journal records and input offsets, in one transaction.
 
-A Kafka record holds many journal records. The newest one also has the position of every input, so a new writer resumes
-after the last committed transaction: no input is lost or processed twice. Transactional ids fence off a writer that was
-thought dead.
+A Kafka record, or *frame*, holds many journal records. Its header has a checkpoint with the offset of every input, so a
+new writer resumes after the last committed transaction: no input is lost or processed twice. Transactional ids fence
+off a writer that was thought dead.
 """
 
 from collections import deque
@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from logging import getLogger
-from math import inf
 from typing import cast
 
 from confluent_kafka import Message, Producer
@@ -37,9 +36,9 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.transports.raw_records import read_head_with_checksum
-from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
-from quorum.streams.workers.sequencer.landmarks import Landmarks, advanced, pinned
+from quorum.streams.workers.sequencer.landmarks import Landmarks, with_newest, with_newest_pinned
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 
 MAX_FRAME_BYTES = 400_000
 PRODUCERS = 3
@@ -70,28 +69,37 @@ class Journal(JournalNumbering):
         self._kafka = kafka
         self._partition = partition
         self._producers: deque[Producer] = deque()
+        self.end_offset = 0
+        """The offset after the last Kafka record that this writer has committed."""
+        self._unconfirmed_end: int | None = None
+        """The offset at which the journal seemed to end when it was opened, until a write has confirmed that."""
+
+        # The checkpoint
+        self.offsets: dict[str, dict[str, int]] = {}
+        """The next offset to read, by input topic and partition."""
+        self.read_ahead: dict[str, dict[str, int]] = {}
+        """How far reading had come, where that is beyond `offsets`."""
         self.has_shut_down = False
         """Whether the newest Kafka record ends its writer's work. Set it before that last `write`."""
-        self.end = 0
-        """Offset after the last Kafka record that this writer has committed."""
-        self.offsets: dict[str, dict[str, int]] = {}
-        """Next offset to read, by input topic and partition."""
-        self.passed: dict[str, dict[str, int]] = {}
-        """How far reading had come, where that is beyond `offsets`."""
         self._landmarks: dict[str, Landmarks] = {}
-        self._fills_read = 0
-        self._losses: list[str] = []
-        self._resumed_at: int | None = None
-        """Offset after the Kafka record that `open` took for the newest, until a write has confirmed that."""
+
+        self._fills_offset = 0
+        """How far this partition of `fills` had been read at the last look."""
+        self._books_with_lost_fills: list[str] = []
 
     @cached_property
     def _publisher(self) -> KafkaPublisher:
         """The publisher of dead letters and alerts, which most partitions never need."""
         return KafkaPublisher(self._kafka)
 
+    # Opening
+
     def open(self) -> dict[str, int]:
-        """Fence off all other writers and resume after the last one. Return the newest checksums, by identity."""
-        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))
+        """Fence off all other writers and resume after the last one.
+
+        Return the checksums of the newest journal records by their identities, so that their repeats can be refused.
+        """
+        self._producers = deque(self._make_producer(number) for number in range(PRODUCERS))
         return self._recover()  # only after all other writers are fenced off
 
     def close(self) -> None:
@@ -104,128 +112,150 @@ class Journal(JournalNumbering):
         # Compressed, because the journal is most of the data and only workers read it.
         return open_transactions(self._kafka, name, compression_type="lz4")
 
-    def read_position(self) -> None:
+    def _recover(self) -> dict[str, int]:
+        """Read the journal backwards, to resume from its newest checkpoint and to learn its newest records.
+
+        Return the checksums of those records, by their identities.
+        """
+        await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
+
+        self._unconfirmed_end = 0
+        has_checkpoint = False
+        checksums: list[tuple[str, int]] = []
+        for kafka_record in map(JournalFrame.of, backwards(self._kafka, JOURNAL, self._partition)):
+            frame = kafka_record.heads(read_head_with_checksum)
+            if frame is not None:  # None if no sequencer wrote it
+                checkpoint, heads = frame
+                checksums += map(self.recall, heads)
+                if not has_checkpoint:
+                    has_checkpoint = True
+                    self._resume_from(checkpoint)
+                    self._unconfirmed_end = kafka_record.offset + 1
+            if len(checksums) >= REMEMBERED_IDS:
+                break
+        return dict(checksums)
+
+    def read_checkpoint(self) -> None:
         """Load each book's last sequence number and the input offsets from the partition's newest Kafka record.
 
         This does not fence off other writers, so they may still be active.
         """
-        self._resume(newest_position(self._kafka, self._partition))
+        self._resume_from(newest_position(self._kafka, self._partition))
 
-    def _resume(self, newest: SequencerCheckpoint) -> None:
-        self.seqs = dict(newest.seqs)
-        self.offsets = newest.offsets
-        self.passed = newest.passed
-        self.has_shut_down = newest.has_shut_down
-        self._landmarks = newest.landmarks
-        self._fills_read = newest.fills_read(self._partition)
+    def _resume_from(self, checkpoint: SequencerCheckpoint) -> None:
+        """Continue with the sequence numbers, input offsets and landmarks of a checkpoint."""
+        self.seqs = dict(checkpoint.seqs)
+        self.offsets = checkpoint.offsets
+        self.read_ahead = checkpoint.passed
+        self.has_shut_down = checkpoint.has_shut_down
+        self._landmarks = checkpoint.landmarks
+        self._fills_offset = checkpoint.fills_read(self._partition)
 
-    def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
+    # Input topics that have lost records
+
+    def rewind_replaced_fills(self, books: Iterable[str], journaled_identities: Iterable[str], now: int) -> None:
         """Reset the read offset to 0 in each partition of `fills` that has lost records and grown past it again.
 
-        The sign of that is a record before the offset that is newer than its book's last journal record. Records dated
-        after `now`, or among the `recalled` identities that `open` returned, do not count. A false alarm books nothing
-        twice, because desks recognize repeated fills. Raises KafkaError or KafkaException if reading fails.
+        The sign of that is a fill before the offset that is newer than its book's last journal record. A false alarm
+        books nothing twice, because desks recognize repeated fills. Raises KafkaError or KafkaException.
         """
         offsets = self.offsets.get(FILLS, {})
-        last = {book: self.last[book] for book in books if book in self.last}
-        if not (last and any(offsets.values())):
+        book_times = {book: self.last_times[book] for book in books if book in self.last_times}
+        if not (book_times and any(offsets.values())):
             return
-        known = set(recalled)
+        journaled = set(journaled_identities)
 
         def is_missed(event: Event | None) -> bool:
-            if event is None or TOPIC_OF[type(event)] != FILLS:
+            if event is None or TOPIC_OF[type(event)] != FILLS or event.book not in book_times:
                 return False
-            is_newer_than_journal = last.get(event.book, inf) < event.observed_at <= now + MAX_CLOCK_SKEW_NS
-            return is_newer_than_journal and identity_of(FILLS, event.book, event.id) not in known
+            # A fill from a fast clock was journaled with an earlier time, so its time proves nothing.
+            is_newer_than_journal = book_times[event.book] < event.observed_at <= now + MAX_CLOCK_SKEW_NS
+            return is_newer_than_journal and identity_of(FILLS, event.book, event.id) not in journaled
 
-        since_ms = min(last.values()) // NS_PER_MS
-        places = current_partitions(self._kafka, [FILLS])
+        # Only the records that were written since the books' journals ended need to be searched.
+        since_ms = min(book_times.values()) // NS_PER_MS
+        partitions = current_partitions(self._kafka, [FILLS])
+        read_partitions = [(FILLS, number) for _, number in partitions if offsets.get(str(number))]
         with Reader(self._kafka) as reader:
-            starts = reader.offsets_at({(FILLS, n): since_ms for _, n in places if offsets.get(str(n))})
+            search_starts = reader.offsets_at(dict.fromkeys(read_partitions, since_ms))
 
-        for (_, n), start in starts.items():
+        for (_, number), search_start in search_starts.items():
             with suppress(BlockedError):  # one partition must not stop the others; `InputPartitions` reports it
-                raw_records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
-                if any(is_missed(read_trusted(raw, Event)) for raw in raw_records):
-                    log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
-                    self.passed.setdefault(FILLS, {}).setdefault(str(n), offsets[str(n)])
-                    offsets[str(n)] = 0
+                messages = read_back(self._kafka, FILLS, number, search_start, offsets[str(number)])
+                if any(is_missed(read_trusted(message, Event)) for message in messages):
+                    where = {"topic": FILLS, "partition": number}
+                    log.warning("records were replaced; reading them again", extra=where)
+                    # The old offset is kept, so that starting after 0 is not taken for a deletion of unread records.
+                    self.read_ahead.setdefault(FILLS, {}).setdefault(str(number), offsets[str(number)])
+                    offsets[str(number)] = 0
 
-    def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> bool:
+    def rewind_replaced_commands(self, books: Collection[str], journaled_identities: Iterable[str], now: int) -> bool:
         """Move the read offset of `control` back to unread commands if the topic has lost records; return if it moved.
 
-        The old commands of a restored topic are never read again. If the topic has grown past the offset again, a new
-        command looks like a misdated one that was refused, so only a pause or a kill moves the offset then. `recalled`
-        are the identities that `open` returned. Raises KafkaError or KafkaException.
+        The old commands of a restored topic are never read again. Raises KafkaError or KafkaException.
         """
-        at = self.offsets.get(CONTROL, {}).get("0")
-        if not (at and self.last):
+        saved_offset = self.offsets.get(CONTROL, {}).get("0")
+        if not (saved_offset and self.last_times):
             return False
-        _, end = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): at})[CONTROL, 0]
-        has_shrunk = end < at
-        start = min(at, end)
+        _, end_offset = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): saved_offset})[CONTROL, 0]
+        has_shrunk = end_offset < saved_offset
+        resume_offset = min(saved_offset, end_offset)
 
-        # The search goes back from there to the first of our commands that is journaled, or older than the journal.
-        known = set(recalled)
-        since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
-        first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
+        # A command is unread only if it is newer than the journal. A journal may go on briefly after a loss.
+        journal_time = min(max(self.last_times.values()), now)
+        unread_since = journal_time - UNNOTICED_NS if has_shrunk else journal_time
+        search_start = offset_at(self._kafka, CONTROL, 0, unread_since // NS_PER_MS)
+
+        # The search goes backwards, until one of this partition's commands is journaled or older than that.
+        journaled = set(journaled_identities)
         with suppress(BlockedError):  # `InputPartitions` reports it
-            for raw in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
-                command = read_trusted(raw, Command)
+            for message in reversed([*read_back(self._kafka, CONTROL, 0, search_start, resume_offset)]):
+                command = read_trusted(message, Command)
                 if command is None or partition_of(command.key) != self._partition:
                     continue
-                if command.observed_at < since or identity_of(CONTROL, "", command.id) in known:
+                if command.observed_at < unread_since or identity_of(CONTROL, "", command.id) in journaled:
                     break
-                halts_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
-                if has_shrunk or halts_a_book:
-                    start = raw.offset() or 0
 
-        self.offsets[CONTROL]["0"] = start
-        return start != at
+                # If the topic has grown past the offset again, a new command looks like a misdated one that was
+                # refused. Only a pause or a kill is then safe to read again.
+                stops_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
+                if has_shrunk or stops_a_book:
+                    resume_offset = message.offset() or 0
 
-    def note_execution(self, book: str, event_id: str, offset: int) -> None:
+        self.offsets[CONTROL]["0"] = resume_offset
+        return resume_offset != saved_offset
+
+    def advance_landmarks(self, book: str, event_id: str, offset: int) -> None:
         """Remember the id of a book's newest record on `fills`, so that a later loss of records can be detected."""
-        self._note_fills_read(offset)
-        self._landmarks[book] = advanced(self._landmarks.get(book, ()), event_id)
+        self._track_fills_offset(offset)
+        self._landmarks[book] = with_newest(self._landmarks.get(book, ()), event_id)
 
-    def _note_fills_read(self, offset: int | None) -> None:
-        """Pin the landmarks if reading has gone back, because the topic has shrunk then."""
-        if offset is not None:
-            if offset < self._fills_read:
-                self._landmarks = {book: pinned(ids) for book, ids in self._landmarks.items()}
-                self._losses = [book for book in self._landmarks if book in self.seqs]
-            self._fills_read = offset
+    def _track_fills_offset(self, offset: int) -> None:
+        """Record how far this partition of `fills` has been read. If reading has gone back, the topic has shrunk."""
+        if offset < self._fills_offset:
+            # The lost records' ids must stay in the checkpoint, so that the executor notices that they are missing.
+            self._landmarks = {book: with_newest_pinned(landmarks) for book, landmarks in self._landmarks.items()}
+            self._books_with_lost_fills = [book for book in self._landmarks if book in self.seqs]
+        self._fills_offset = offset
 
-    def check_fills(self) -> list[str]:
+    def pop_books_with_lost_fills(self) -> list[str]:
         """Return the books that may have lost executor records, because `fills` has shrunk since the last call.
 
-        Call it before each `write`.
+        Call it before each `write`, whose checkpoint must record the loss.
         """
-        self._note_fills_read(self.offsets.get(FILLS, {}).get(str(self._partition)))
-        losses = self._losses
-        self._losses = []
-        return losses
+        offset = self.offsets.get(FILLS, {}).get(str(self._partition))
+        if offset is not None:
+            self._track_fills_offset(offset)
+        books = self._books_with_lost_fills
+        self._books_with_lost_fills = []
+        return books
 
-    def _position(self) -> SequencerCheckpoint:
-        running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return SequencerCheckpoint(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
+    # Writing
 
-    def _recover(self) -> dict[str, int]:
-        """Resume from the newest Kafka record, and return the checksums of the newest journal records, by identity."""
-        await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
-
-        self._resumed_at = 0
-        recalled: list[tuple[str, int]] = []
-        for raw in map(JournalFrame.of, backwards(self._kafka, JOURNAL, self._partition)):
-            if frame := raw.heads(read_head_with_checksum):  # None if no sequencer wrote it
-                checkpoint, heads = frame
-                recalled += map(self.recall, heads)
-                if not self._resumed_at:
-                    self._resume(checkpoint)
-                    self._resumed_at = raw.offset + 1
-            if len(recalled) >= REMEMBERED_IDS:
-                break
-        return dict(recalled)
+    def _checkpoint(self) -> SequencerCheckpoint:
+        """Build the checkpoint from which the next writer resumes. It leaves out the landmarks of retired books."""
+        landmarks = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
+        return SequencerCheckpoint(self.seqs, self.offsets, landmarks, self.read_ahead, self.has_shut_down)
 
     def write(self, journaled: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Publish `events` (dead letters and alerts), then commit `journaled` together with the input offsets.
@@ -237,51 +267,60 @@ class Journal(JournalNumbering):
             self._publisher.publish(events)
 
         topic = self._kafka.name(JOURNAL)
-        position = self._position()
+        checkpoint = self._checkpoint()
         delivered: list[Message] = []
 
-        def report(_error: object, message: Message) -> None:
+        def on_delivery(_error: object, message: Message) -> None:
             delivered.append(message)
 
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, journaled)):
-                headers = frame_headers(position, len(frame))
-                producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=report)
-            if self._resumed_at is not None:
+                headers = frame_headers(checkpoint, len(frame))
+                producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=on_delivery)
+
+            # The first write shows whether this writer has resumed from the journal's true end.
+            if self._unconfirmed_end is not None:
                 producer.flush(TIMEOUT_S)
-                self._confirm_resumption(self._resumed_at, delivered)
+                self._confirm_end(self._unconfirmed_end, delivered)
 
+        # A producer is busy for a moment after its commit, so the next transaction uses another.
         self._producers.rotate(1)
-        self.end = cast("int", delivered[-1].offset()) + 1  # a commit waits for all delivery reports
+        self.end_offset = cast("int", delivered[-1].offset()) + 1  # a commit waits for all delivery reports
 
-    def _confirm_resumption(self, resumed_at: int, delivered: Sequence[Message]) -> None:
-        """Raise KafkaError unless the first records, which are not committed yet, follow the one that `open` has read.
+    def _confirm_end(self, assumed_end: int, delivered: Sequence[Message]) -> None:
+        """Raise KafkaError if the journal has records after `assumed_end`, the offset from which this writer resumed.
 
         A leader that was replaced serves its old log until it hears of that. It cannot acknowledge a write, so the
-        offset of one shows where the journal really ends.
+        offset of this writer's first `delivered` record, not yet committed, shows where the journal really ends.
         """
         if delivered and delivered[0].error():
             return  # the commit fails, and tells why
 
         name = f"{JOURNAL}/{self._partition}"
-        offset = delivered[0].offset() if delivered else None
-        if offset is None or offset < 0:
+        written_offset = delivered[0].offset() if delivered else None
+        if written_offset is None or written_offset < 0:
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
 
-        in_between = read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, known_end=offset)
-        if any(map(checkpoint_of, in_between)):
+        # Transaction markers may lie in between, but no record with a sequencer's checkpoint.
+        between = read_back(
+            self._kafka, JOURNAL, self._partition, assumed_end, written_offset, known_end=written_offset
+        )
+        if any(map(checkpoint_of, between)):
             raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
-        self._resumed_at = None
+        self._unconfirmed_end = None
 
 
-def frames_of(lines: Iterable[bytes]) -> list[list[bytes]]:
-    """Split journal records into Kafka records that a broker accepts. With none, an empty one carries the positions."""
+def frames_of(encoded_records: Iterable[bytes]) -> list[list[bytes]]:
+    """Split encoded journal records into frames, each small enough for one Kafka record.
+
+    Without any records there is one empty frame, which still carries the checkpoint.
+    """
     frames: list[list[bytes]] = [[]]
-    size = 0
-    for line in lines:
-        if size + len(line) > MAX_FRAME_BYTES:
+    frame_bytes = 0
+    for encoded in encoded_records:
+        if frame_bytes + len(encoded) > MAX_FRAME_BYTES:
             frames.append([])
-            size = 0
-        frames[-1].append(line)
-        size += len(line) + 1
+            frame_bytes = 0
+        frames[-1].append(encoded)
+        frame_bytes += len(encoded) + 1  # with the line break between two records
     return frames

@@ -17,7 +17,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
+from quorum.streams.workers.sequencer.registry import Registry, ServiceForBooks
 from tests.support.patience import PATIENCE_S, wait_for
 
 COMMAND = """
@@ -119,7 +119,7 @@ def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes()
         made.append(Counting(lambda: None))
         return made[-1]
 
-    turns = FollowingPart(registry, lambda book: book.asked, make).turns()
+    turns = ServiceForBooks(registry, lambda book: book.asked, make).turns()
     for books, parts in (((asking,), 1), ((asking, plain), 1), ((plain,), 1), ((asking,), 2)):
         registry.books = books
         next(turns)

@@ -37,7 +37,7 @@ def sequencing(kafka: Kafka, book: Book = BOOK) -> Iterator[Sequencer]:
     thread = threading.Thread(target=sequencer.run, args=(stopping,))
     thread.start()
     try:
-        wait_for(lambda: sequencer.entries > 0 or not thread.is_alive())
+        wait_for(lambda: sequencer.journaled_count > 0 or not thread.is_alive())
         wait_for_commits(kafka, JOURNAL)
         yield sequencer
     finally:

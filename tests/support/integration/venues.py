@@ -32,7 +32,7 @@ from tests.support.integration.session import Session
 from tests.support.pinned import pinned
 from tests.support.streams.accounts import KEYS, REAL_BOOK
 
-NO_BACKLOG = "from quorum.streams.workers.sequencer import entries; entries.BEHIND_NS *= 1000"
+NO_BACKLOG = "from quorum.streams.workers.sequencer import numbering; numbering.BEHIND_NS *= 1000"
 """On a busy machine, a trade request could count as old and be rejected."""
 JOURNAL_TIME = f"""{NO_BACKLOG}
 from quorum.streams.workers.paper.executor import PaperExecutor

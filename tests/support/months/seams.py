@@ -138,7 +138,7 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         return connection
 
     return {
-        "quorum.streams.workers.sequencer.entries.JournalNumbering._append_backlog": backlog,
+        "quorum.streams.workers.sequencer.numbering.JournalNumbering._append_backlog": backlog,
         "quorum.streams.workers.feeds.feed_runner.FeedRunner._why_silent": silence,
         "quorum.streams.transports.embedded.store.SqliteStore.append": append,
         "quorum.streams.transports.embedded.database.Database._connect": connect,

@@ -28,8 +28,8 @@ from quorum.streams.ops.overview import Overview
 from quorum.streams.transports.raw_records import local_record, read_head_with_checksum
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer import refused_fills
-from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import Intake, alert_about
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 from tests.support.agents.builders import BTC, at, target_book
 from tests.support.own_executor.executor import OwnExecutor, Unbookable
 from tests.support.system.bugs import Bug
@@ -192,7 +192,7 @@ class Session:
         for event in *inputs, tick, *reports:
             accepted = self._intake.accept(self._record_of(event), self.now)
             if isinstance(accepted, RecordRefused):
-                for halt in refused_fills.halts_after(accepted, [BOOK], [BOOK.name], self._numbering.last):
+                for halt in refused_fills.halts_after(accepted, [BOOK], [BOOK.name], self._numbering.last_times):
                     self._numbering.append(halt, BOOK.name, self.now, records)
                 self.alerts += filter(None, [alert_about(accepted, BOOK.name)])
             else:

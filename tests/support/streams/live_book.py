@@ -13,7 +13,7 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.runtime import live
 from quorum.streams.workers.desk.book_runner import BookRunner
-from quorum.streams.workers.sequencer.entries import JournalNumbering
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 from tests.support.agents.builders import make_input
 
 
@@ -45,7 +45,7 @@ class LiveBook(BookRunner):
 
     def record(self, *events: Event) -> list[Event]:
         """Journal events and a clock event while the strategy is down."""
-        entries = [self._entries.entry(each, self.name) for each in events]
+        entries = [self._entries.next_record(each, self.name) for each in events]
         self._entries.end_moment(self.name, entries)
         self.journal += entries
         emitted = self.feed(entries)

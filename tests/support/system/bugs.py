@@ -28,9 +28,11 @@ BUGS = {
         "sequencer",
         1,
         "streams.workers.sequencer.writer",
-        "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
-        "found, self._resumed_at = self._recover(), None\n"  # without the second defence
-        "        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return found",
+        "self._producers = deque(self._make_producer(number) for number in range(PRODUCERS))\n"
+        "        return self._recover()",
+        "found, self._unconfirmed_end = self._recover(), None\n"  # without the second defence
+        "        self._producers = deque(self._make_producer(number) for number in range(PRODUCERS))\n"
+        "        return found",
     ),
     "new-transactional-id": Bug(
         "sequencer",
@@ -43,20 +45,24 @@ BUGS = {
         "sequencer",
         1,
         "streams.workers.sequencer.sequencer",
-        "self._intake.remember(recalled)",
+        "self._intake.remember(journaled_checksums)",
         "pass",
     ),
     "saves-offset-of-held-input": Bug(
-        "sequencer", 4, "streams.workers.sequencer.inputs", "else each.taken for", "else each.read for"
+        "sequencer",
+        4,
+        "streams.workers.sequencer.inputs",
+        "offsets.append(source.return_offset)",
+        "offsets.append(source.fetch_offset)",
     ),
     "drops-held-input": Bug(
-        "sequencer", 6, "streams.workers.sequencer.inputs", "[source.taken for", "[source.read for"
+        "sequencer", 6, "streams.workers.sequencer.inputs", "[source.return_offset for", "[source.fetch_offset for"
     ),
     "trusts-wall-clock": Bug(
         "sequencer",
         4,
         "streams.workers.sequencer.sequencer",
-        "accept(raw, now, latest)",
+        "accept(raw, now, latest_plausible)",
         "accept(raw, time.time_ns())",
     ),
     "reads-uncommitted": Bug(

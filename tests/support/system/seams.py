@@ -83,7 +83,7 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
             namespace[name] = by_id[id(real)]
         for function, values in defaults:
             function.__defaults__ = tuple(by_id.get(id(value), value) for value in values)
-        with patch.object(cluster, "_WATCHING", WeakValueDictionary()):  # an earlier run has another broker
+        with patch.object(cluster, "_SHARED_ADMINS", WeakValueDictionary()):  # an earlier run has another broker
             yield
     finally:
         for namespace, name, real in names:

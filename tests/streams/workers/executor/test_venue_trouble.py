@@ -118,7 +118,7 @@ def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("EmbeddedRunner", "FollowingPart", "strategy_on"):
+    for name in ("EmbeddedRunner", "ServiceForBooks", "strategy_on"):
         monkeypatch.setattr(worker, name, Mock())
     monkeypatch.setattr(live_executor, "WIND_DOWN_NS", 0)
     monkeypatch.setattr(live_executor, "Registry", MagicMock())

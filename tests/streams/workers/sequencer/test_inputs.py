@@ -75,7 +75,7 @@ class Follower:
         readers = self._stage.readers
         kernel = self._stage.kernel
         self.inputs = Subscription(Kafka(), readers, TOPICS_READ, self.offsets, lambda *_: True, lambda: kernel.now, {})
-        self.inputs.begin("earliest")
+        self.inputs.connect("earliest")
 
     def turn(self, wait_s: float = 0.1) -> None:
         before = dict(self.offsets[TICKS.name])
@@ -228,9 +228,11 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         stage.kernel.sleep(2)
         other.turn()
         assert other.inputs.is_behind
-        monkeypatch.delattr(inputs.InputPartitions, "ends")  # a real consumer would make it wait for the other thread
+        monkeypatch.delattr(
+            inputs.InputPartitions, "cached_ends"
+        )  # a real consumer would make it wait for the other thread
         assert len(other.inputs.lags()) == TICKS.partitions
-        monkeypatch.setattr(inputs.InputPartitions, "ends", lambda _: (), raising=False)
+        monkeypatch.setattr(inputs.InputPartitions, "cached_ends", lambda _: (), raising=False)
 
     stage.run(watch)
 
@@ -242,7 +244,7 @@ def test_the_lag_counts_the_offsets_left_where_the_end_is_known(monkeypatch: pyt
     def follow() -> None:
         for end, lag in ((RECORDS + 10, 10), (RECORDS - 1, 0)):
             monkeypatch.setattr(
-                inputs.InputPartitions, "ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)]
+                inputs.InputPartitions, "cached_ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)]
             )
             follower = Follower(stage, "A")
             follower.begin()

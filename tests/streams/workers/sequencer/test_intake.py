@@ -303,7 +303,7 @@ def test_a_slow_clock_dates_no_event_before_one_that_preceded_it() -> None:
 def test_refuses_a_second_book_in_an_account_however_it_is_dated() -> None:
     first = with_account(book("first", "BTC/USD@x"), "first")
     intake = Intake([])
-    intake.running = [first]
+    intake.running_books = [first]
     assert "first already trades" in accept(intake, change("twin", settings_of(with_account(first, "twin"))))
     assert accept(intake, change("first", settings_of(first), 1)) == ["first"]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorum.streams.workers.sequencer.sequencer import BOOK_S, GATHER_S, MAX_WAIT_S, MAX_YIELD_S, TRANSACTION_S, Pace
+from quorum.streams.workers.sequencer.pace import BOOK_S, GATHER_S, MAX_WAIT_S, MAX_YIELD_S, TRANSACTION_S, Pace
 
 
 def periods_s(sequencers: int, books: int, took_s: float = 0.001) -> list[float]:

@@ -62,7 +62,7 @@ class Inputs:
     """A price every 5 s from a machine with a correct clock. Waiting for one lets time pass."""
 
     is_behind = False
-    deleted = ()
+    partitions_with_deletions = ()
 
     def __init__(self, world: World, until: int) -> None:
         self.stopping = threading.Event()
@@ -83,7 +83,7 @@ class Inputs:
         self._next += 5 * NS_PER_S
         return [self._world.price(0)]
 
-    def begin(self, start: str) -> None:
+    def connect(self, start: str) -> None:
         pass
 
     def extend_backlog(self) -> None:
@@ -102,12 +102,12 @@ class Written(Journal):
         super().__init__(kafka, partition)
         self._world = world
 
-    def read_position(self) -> None:
+    def read_checkpoint(self) -> None:
         pass
 
     def open(self) -> list[str]:
         self.seqs = self._world.seqs
-        self.last = self._world.last
+        self.last_times = self._world.last
         return []
 
     def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:

@@ -1,0 +1,133 @@
+"""Turns accepted inputs into journal records: numbers them, keeps their time in order, and marks backlogs.
+
+A book's time comes from its journal. After an outage, the missed records come first, each with the time at which it was
+observed. A `BacklogFound` precedes them, because no position may be opened on old prices. Any other input that is late
+by itself, such as a slow operator's command, is no backlog.
+"""
+
+import msgspec
+
+from quorum.display.formats import moment, span
+from quorum.schemas.base import Event, derived_event, market_id
+from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.topics import JOURNAL, TOPIC_OF
+from quorum.streams.pace import BEHIND_NS
+from quorum.streams.transports.raw_records import RecordHead
+from quorum.streams.workers.sequencer.intake import identity_of
+
+_TOPIC_BY_TYPE_NAME = {event_type.__name__: topic for event_type, topic in TOPIC_OF.items()}
+
+
+class JournalNumbering:
+    """Assigns sequence numbers and times to new journal records, by tracking the last record of each book.
+
+    One input may need several records, so methods append to `records`, the caller's list for its next commit.
+    """
+
+    def __init__(self) -> None:
+        """Start with empty journals."""
+        self.seqs: dict[str, int] = {}
+        """The `seq` of each book's last record."""
+        self.last_times: dict[str, int] = {}
+        """The time of each book's last record."""
+        self._backlog_until: dict[str, int] = {}
+        """The field `until` of each book's last `BacklogFound`."""
+        self._command_seqs: dict[str, int] = {}
+        """The `seq` of each book's last command, until its next input."""
+
+    def recall(self, head: RecordHead) -> tuple[str, int]:
+        """Advance a book's time to a record that is already in the journal.
+
+        Return the record's identity and checksum, with which `Intake` recognizes a repeat of it.
+        """
+        self.last_times[head.book] = max(self.last_times.get(head.book, 0), head.observed_at)
+        return identity_of(_TOPIC_BY_TYPE_NAME.get(head.type, JOURNAL), head.book, head.id), head.checksum
+
+    def next_record(self, event: Event, book: str) -> Event:
+        """Give an event the book's next `seq` and return it as a journal record. The book's time never goes back."""
+        seq = self.seqs.get(book, 0) + 1
+        observed_at = max(self.last_times.get(book, 0), event.observed_at)
+        self.seqs[book] = seq
+        self.last_times[book] = observed_at
+        return msgspec.structs.replace(event, book=book, seq=seq, observed_at=observed_at)
+
+    def clock_event(self, book: str, now: int) -> ClockTicked:
+        """Build a clock event for a book, dated `now` or with its last record, whichever is later."""
+        at = max(now, self.last_times.get(book, 0))
+        return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
+
+    def append_clock(self, book: str, now: int, records: list[Event]) -> None:
+        """Append to `records` a clock event that advances the book's time to `now`."""
+        # A clock event's id comes from its time, so it must be later than the previous record.
+        at = max(now, self.last_times.get(book, 0) + 1)
+        self.append(self.clock_event(book, at), book, now, records)
+
+    def end_moment(self, book: str, records: list[Event]) -> None:
+        """Append to `records` a clock event with the time of the book's last record, so that the desk decides now.
+
+        The book's time does not advance, because inputs from before the present may still follow.
+        """
+        # Several moments can end at the same time, so the id also gets the sequence number.
+        clock_event = self.clock_event(book, now=0)
+        clock_event = msgspec.structs.replace(clock_event, id=f"{clock_event.id}/{self.seqs[book] + 1}")
+        records.append(self.next_record(clock_event, book))
+
+    def append(self, event: Event, book: str, now: int, records: list[Event]) -> None:
+        """Append an event to `records` as the book's next journal record.
+
+        A clock event, a `BacklogFound` or both may be inserted before it.
+        """
+        # A command must take effect before the next input, even if both have waited through an outage.
+        follows_command = self._command_seqs.pop(book, -1) == self.seqs.get(book)
+        if follows_command and type(event) is not ClockTicked:
+            self.end_moment(book, records)
+
+        # An old price, or a book whose time lags far behind, may begin a backlog, in which nothing may be opened.
+        is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
+        if is_old_price or now - self.last_times.get(book, 0) > BEHIND_NS:
+            self._append_backlog(event, book, now, records, is_old_price=is_old_price)
+
+        records.append(self.next_record(event, book))
+
+        # A book's first command only starts it, so there is nothing to decide on yet.
+        if isinstance(event, Command) and self.seqs[book] > 1:
+            self._command_seqs[book] = self.seqs[book]
+
+    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, is_old_price: bool) -> None:
+        """Append a `BacklogFound` to `records` if `event` begins a backlog: the desk then opens nothing until `now`.
+
+        That is the case for an old price or after an outage, unless the previous `BacklogFound` covers the event.
+        """
+        book_time = self.last_times.get(book, 0)  # 0 for a new book
+        previous_until = self._backlog_until.get(book, 0)
+        record_time = max(book_time, event.observed_at)
+        is_covered = record_time < previous_until
+        if is_covered or type(event) is BookChangeRequested:
+            return
+
+        # A new book has no time yet, so the age of its first event counts.
+        current_until = max(book_time, previous_until) or event.observed_at
+        is_after_outage = now - current_until > BEHIND_NS
+        if not (is_after_outage or is_old_price):
+            return
+
+        until = max(now, record_time + 1)  # it must cover at least this record
+        self._backlog_until[book] = until
+        since = book_time or event.observed_at  # it must not move the book's time
+        backlog_id = market_id(book, "backlog", until)
+        backlog = BacklogFound(id=backlog_id, key=book, occurred_at=since, observed_at=since, until=until)
+        records.append(self.next_record(backlog, book))
+
+
+def crash_alert(book: str, ended_at: int, now: int) -> AlertRaised:
+    """Build the warning that a book starts after its journal ended without a shutdown.
+
+    `ended_at` is the time of its last record. The id depends only on that, so each crash is reported once.
+    """
+    text = (
+        f"the book has started again after {span(max(now - ended_at, 0))} away. It had ended without shutting down, at"
+        f" {moment(ended_at)} UTC; look for the cause in the log of its process"
+    )
+    return derived_event(AlertRaised, book, "crash", ended_at, book=book, at=now, severity="warning", text=text)

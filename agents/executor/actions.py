@@ -9,135 +9,151 @@ A stop may have sold new shares while the executor was down. Its trades are book
 
 from decimal import Decimal
 
-from quorum.agents.executor.log import end, report, signal, write
+from quorum.agents.executor import log
+from quorum.agents.executor.calls import Priority, VenueCall
+from quorum.agents.executor.constants import FAST_POLL_NS, RECONCILE_NS, WRITE_OFF_COMMAND
+from quorum.agents.executor.instrument import PendingAction, TradedInstrument, UnbookedTrade
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import (
-    RECONCILE_NS,
-    WATCH_NS,
-    WRITE_OFF_COMMAND,
-    ExecutorState,
-    Placed,
-    Sighting,
-    TradedInstrument,
-    VenueMismatch,
-)
-from quorum.agents.executor.tasks import Rank, VenueCall
+from quorum.agents.executor.orders import TrackedPlacement
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
-from quorum.ledger.money import plain
+from quorum.ledger.money import ZERO, plain
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.placements import OtherHoldingChanged
 
-CLEAR_JUMP = Decimal("1.15")
-"""Smallest factor between two prices that tells new shares from old ones."""
+MIN_SPLIT_RATIO = Decimal("1.15")
+"""Two prices must differ by this factor to tell new shares from old ones."""
 
 
-def awaits_split(state: ExecutorState, instrument: TradedInstrument, placed: Placed, seen: Sighting) -> bool:
-    """Return whether to delay booking a stop's fill, because it looks like new shares of a split not yet applied.
-
-    After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
-    split.
-    """
-    trade = seen.trade
-    trigger = placed.placement.trigger_price
-    is_stop = instrument.has_shares and placed.order.role == "stop" and placed.placement.id in instrument.live
-    if not (is_stop and trigger) or instrument.releases or state.is_read_only:
+def fill_awaits_split(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, unbooked: UnbookedTrade
+) -> bool:
+    """Return whether to delay booking a stop's fill, because it looks like new shares of a split not yet applied."""
+    trade = unbooked.trade
+    trigger_price = placement.params.trigger_price
+    is_stock_stop = instrument.has_shares and placement.order.role == "stop"
+    if not (is_stock_stop and trigger_price and placement.params.id in instrument.working_placements):
+        return False
+    if instrument.pending_write_offs or state.is_read_only:
         return False
 
     # New shares show as a fill that is larger than the order, or far from its trigger.
-    has_grown = max(trade.quantity, placed.reported) > placed.placement.quantity
-    if not has_grown and max(trade.price, trigger) < CLEAR_JUMP * min(trade.price, trigger):
+    exceeds_order = max(trade.quantity, placement.reported_filled) > placement.params.quantity
+    if not exceeds_order and max(trade.price, trigger_price) < MIN_SPLIT_RATIO * min(trade.price, trigger_price):
         return False
 
-    split = next((each for each, _ in instrument.actions.values() if each.action == "split"), None)
-    if split:
-        return has_grown or _is_new_price(trade.price, split)
-    is_old = trade.at + RECONCILE_NS < seen.at
-    return is_old and state.now < seen.at + RECONCILE_NS
+    for action, _ in instrument.pending_actions.values():
+        if action.action == "split":
+            return exceeds_order or _is_post_split_price(trade.price, action)
+
+    # After a downtime the data feed may be behind, so an old fill waits a minute for news of a split.
+    is_old_fill = trade.at + RECONCILE_NS < unbooked.read_at
+    return is_old_fill and state.now < unbooked.read_at + RECONCILE_NS
 
 
-def _is_at_rest(state: ExecutorState, instrument: TradedInstrument) -> bool:
-    """Return whether nothing can trade any more, and all trades in old shares are booked."""
-    live = instrument.live.values()
-    if instrument.is_stale or any(each.status != "ending" or instrument.unlisted(each) for each in live):
+def _are_old_orders_finished(state: ExecutorState, instrument: TradedInstrument) -> bool:
+    """Return whether no placement from before a corporate action can trade, and all trades in old shares are booked."""
+    if instrument.is_position_stale:
         return False
+    placements = instrument.working_placements.values()
+    if any(placement.status != "ending" or instrument.filled_without_trades(placement) for placement in placements):
+        return False
+    if not instrument.unbooked_trades:
+        return not instrument.working_placements
 
     # Only trades in new shares may be left, since they are booked after the split.
-    ended = {venue_order: each for each in live for venue_order in each.venue_orders}
-    waiting = [(ended.get(seen.trade.venue_order), seen) for seen in instrument.unbooked.values()]
-    if not waiting:
-        return not instrument.live
-    return all(placed and awaits_split(state, instrument, placed, seen) for placed, seen in waiting)
+    by_venue_id = {venue_id: placement for placement in placements for venue_id in placement.venue_order_ids}
+    for unbooked in instrument.unbooked_trades.values():
+        placement = by_venue_id.get(unbooked.trade.venue_order)
+        if placement is None or not fill_awaits_split(state, instrument, placement, unbooked):
+            return False
+    return True
 
 
-def tasks(instrument: TradedInstrument) -> list[VenueCall]:
+def calls_before_action(instrument: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls needed before a split or a delisting is applied: cancel open orders, and read a quote."""
-    quote = VenueCall(Rank.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + WATCH_NS)
-    return [*(VenueCall(Rank.CANCEL, placed) for placed in instrument.live.values()), quote]
+    cancels = [VenueCall(Priority.CANCEL, placement) for placement in instrument.working_placements.values()]
+    read_quote = VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + FAST_POLL_NS)
+    return [*cancels, read_quote]
 
 
-def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
+def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes the new shares."""
-    action, last_arrival = next(iter(instrument.actions.values()))
-    is_split = action.action == "split"
-    if instrument.releases:  # an operator's write-off is the way out, so it waits for no quote
-        is_ready = not (instrument.live and instrument.is_reachable)
+    pending = next(iter(instrument.pending_actions.values()))
+    action = pending.action
+    if instrument.pending_write_offs:  # an operator's write-off is the way out, so it waits for no quote
+        is_ready = not (instrument.working_placements and instrument.is_reachable)
     else:
-        is_ready = _is_at_rest(state, instrument)
-        if is_ready and is_split:
+        is_ready = _are_old_orders_finished(state, instrument)
+        if is_ready and action.action == "split":
             # The venue has made the split once its bid is nearer to the new price than to the old one, or has moved.
-            bid = _bid_since(state, instrument, action)
-            instrument.first_bid = instrument.first_bid or bid
-            is_ready = bid is not None and (bid != instrument.first_bid or _is_new_price(bid, action))
-    if instrument.is_listed and (instrument.position or instrument.orders) and not is_ready:
-        return
+            bid = _bid_after_split(instrument, action, state.now)
+            instrument.first_bid_after_split = instrument.first_bid_after_split or bid
+            has_bid_moved = bid != instrument.first_bid_after_split
+            is_ready = bid is not None and (has_bid_moved or _is_post_split_price(bid, action))
 
+    is_in_use = instrument.is_listed and (instrument.position != ZERO or instrument.orders)
+    if is_ready or not is_in_use:
+        _log_action(state, instrument, pending)
+
+
+def _log_action(state: ExecutorState, instrument: TradedInstrument, pending: PendingAction) -> None:
+    """End the orders that a split or a delisting makes void, restate the position, and start a new reconciliation."""
+    action = pending.action
+    is_split = action.action == "split"
     if instrument.position != action.held:  # the desk has applied it to another position
         text = (
             f"the book applied a {action.action} to {action.held}, but the position is now {plain(instrument.position)}"
         )
         advice = f"Close it at the venue, and take it out of the book with {WRITE_OFF_COMMAND}."
-        report(state, VenueMismatch("position", action.key, text, advice))
+        log.report_mismatch(state, VenueMismatch("position", action.key, text, advice))
 
-    # A delisting ends all orders. A split ends only the earlier entries of which less than a lot is left.
+    # A delisting ends all orders. A split ends only the earlier entries of which less than a lot size is left.
     for order in list(instrument.orders.values()):
-        is_old_entry = order.role == "entry" and order.arrival <= last_arrival
-        if not is_split or (is_old_entry and in_new_shares(order.left, action) < action.lot_size):
-            end(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
-    for placed in [each for each in instrument.live.values() if each.status == "ending"]:
-        signal(state, placed, "trades_add_up")  # they are booked next, like any late trade of an ended order
+        is_old_entry = order.role == "entry" and order.arrival_number <= pending.last_arrival_number
+        if not is_split or (is_old_entry and in_new_shares(order.remaining, action) < action.lot_size):
+            log.end_order(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
 
-    # Applying this event restates the book's position and orders too; see `log.py`.
-    change = plain(in_new_shares(instrument.other, action) - instrument.other if is_split else action.held)
-    write(
+    # Trades in new shares are booked next, like any late trade of an ended order.
+    for placement in list(instrument.working_placements.values()):
+        if placement.status == "ending":
+            log.advance_placement(state, placement, "trades_add_up")
+
+    # A split changes the owner's shares too, and a delisting leaves the book's to the owner. Applying this event also
+    # restates the book's position and orders.
+    owner_holding = instrument.owner_holding
+    owner_change = in_new_shares(owner_holding, action) - owner_holding if is_split else action.held
+    log.write_event(
         state,
         OtherHoldingChanged,
         f"{action.id}/followed",
         action.key,
         cause=action.id,
-        quantity=change,
+        quantity=plain(owner_change),
         reason="action",
     )
 
     # What the venue has said so far is out of date, so a new reconciliation starts at once.
-    instrument.first_bid = None
-    instrument.is_confirmed = False
-    state.round = []
-    state.reconcile_at = 0
-    instrument.doubt()
+    instrument.first_bid_after_split = None
+    instrument.is_closable_confirmed = False
+    state.reconcile_reads = []
+    state.next_reconcile_at = 0
+    instrument.mark_position_stale()
 
 
-def _bid_since(state: ExecutorState, instrument: TradedInstrument, split: CorporateActionApplied) -> Decimal | None:
-    """Return the bid that may show whether the venue has made a split, or None if there is none yet.
-
-    A broker has until the open to make a split. Before that, its old shares may still be quoted, and their price moves.
-    """
-    is_closed = instrument.calendar is not None and instrument.calendar.opens_at(state.now) > state.now
-    has_old_shares = instrument.position and instrument.held == instrument.other + instrument.position
+def _bid_after_split(instrument: TradedInstrument, split: CorporateActionApplied, now: int) -> Decimal | None:
+    """Return the bid that may show whether the venue has made a split, or None if there is none yet."""
+    # A broker has until the open to make a split. Before that, its old shares may still be quoted, and their price
+    # moves.
+    is_closed = instrument.calendar is not None and instrument.calendar.opens_at(now) > now
+    old_holding = instrument.owner_holding + instrument.position
+    has_old_shares = instrument.position != ZERO and instrument.account_holding == old_holding
     if (is_closed and has_old_shares) or instrument.quote is None or instrument.quoted_at <= split.observed_at:
         return None
     return instrument.quote.bid
 
 
-def _is_new_price(price: Decimal, split: CorporateActionApplied) -> bool:
+def _is_post_split_price(price: Decimal, split: CorporateActionApplied) -> bool:
+    """Return whether a price fits the split's own price better as it is than if it were converted from old shares."""
     return abs(price - split.price) < abs(per_new_share(price, split) - split.price)

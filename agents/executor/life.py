@@ -4,7 +4,7 @@ sent ──▶ open ──▶ canceling ──▶ ending ──▶ ended      th
  ├─────────┴──────────┴───────▶ missing ─▶ lost       the venue does not know it; it may still turn up
  └───────────────────────────────────────▶ refused    it never existed
 
-A stop that is being amended is `canceling`, and is `open` again once a lookup shows its new terms. In any doubt, and
+A stop that is being amended is `canceling`, and is `open` again once a lookup shows the change. In any doubt, and
 after a restart, it is therefore canceled.
 """
 

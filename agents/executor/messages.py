@@ -13,7 +13,7 @@ from quorum.schemas.venue import Placement, TradeReport
 
 
 class Place(Struct, frozen=True):
-    """Send one order, or both legs of an OCO order."""
+    """Send one order, or both halves of an OCO order."""
 
     placements: tuple[Placement, ...]
 
@@ -84,8 +84,9 @@ Command = Change | Find | Identify | ReadMarkets | ReadQuote | ReadOrders | Read
 
 def instrument_of(command: Command) -> str:
     """Return the instrument that a command is about, or an empty string if it is about the account."""
-    about = command.placements[0] if isinstance(command, Place) else getattr(command, "placement", command)
-    return getattr(about, "instrument", "")
+    # A command about an order has the instrument in its placement. Any other has it itself, if at all.
+    subject = command.placements[0] if isinstance(command, Place) else getattr(command, "placement", command)
+    return getattr(subject, "instrument", "")
 
 
 class Tick(Struct, frozen=True):

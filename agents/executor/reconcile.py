@@ -4,516 +4,373 @@ These reads are not one snapshot, so a trade between two of them looks like a di
 rounds in a row have found it with the same figures. It is reported, and never corrected by a made-up fill.
 
 The account may hold more than the book. The rest is its owner's, who may change it while the book's part is covered.
-Shares are the exception, since a split looks like a deposit: see `share_count.py`.
+Shares are the exception, since a split looks like a deposit: see `share_count.py`. `order_mismatches.py` compares the
+orders.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.executor import inventory, share_count
-from quorum.agents.executor.log import margined_cost, report, signal, write
-from quorum.agents.executor.markets import trouble
-from quorum.agents.executor.messages import (
-    Cancel,
-    Command,
-    ReadFunding,
-    ReadHoldings,
-    ReadOrders,
-    ReadTrades,
-    instrument_of,
-)
-from quorum.agents.executor.protection import lacks_stop, protectors
-from quorum.agents.executor.reports import is_edited
-from quorum.agents.executor.state import (
+from quorum.agents.executor import booking, inventory, log, markets, order_mismatches, share_count
+from quorum.agents.executor.constants import (
     BALANCE_TOLERANCE,
-    CLOSE_BY_HAND,
+    FAST_POLL_NS,
     MAX_FAILURES,
-    MAX_UNPLACED,
-    OVERLAP_NS,
     POLL_NS,
+    READ_OVERLAP_NS,
     RECONCILE_NS,
-    WATCH_NS,
     WRITE_OFF_COMMAND,
-    ExecutorState,
-    Placed,
-    TradedInstrument,
-    VenueMismatch,
-    covered,
 )
-from quorum.ledger.money import UNLIMITED, ZERO, floor_to_step, plain, total
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
-from quorum.schemas.events.execution import role_name
+from quorum.agents.executor.instrument import TradedInstrument, backed_quantity
+from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
+from quorum.agents.executor.order_mismatches import LOST_FILLS
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
+from quorum.ledger.money import UNLIMITED, ZERO, plain, total
+from quorum.schemas.base import NS_PER_DAY, derived_id
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
-from quorum.schemas.venue import Holdings, OrderReport, Placement
+from quorum.schemas.venue import Holdings
 
-PAYABLE_NS = 90 * NS_PER_DAY
-"""Time from an ex-date within which the cash is expected."""
-KEEP_STOP = (
-    "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
-    " other cluster runs this book, and restore `orders` (docs/runbook.md#lost-topic). Or close the position while its"
-    " market is open: run `quorum control kill BOOK`, only then cancel the stop at the venue, and close there what"
-    " remains."
-)
-CANCEL_IT = (
-    "The log was restored from a backup, or a copy of this book runs elsewhere. End any copy, then cancel the order at"
-    " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill BOOK`."
-)
+ROUNDS_TO_CONFIRM = 2
+MAX_PAYMENT_DELAY_NS = 90 * NS_PER_DAY
+"""The cash of a corporate action is expected within this time of its ex-date."""
 MAY_HAVE_FILLED = (
     "The venue no longer knows one of the book's orders. Check the position and its stop there now. If the statement"
     " shows that the order has filled, use `quorum venue check BOOK --missed-trades FILE`"
     " (docs/runbook.md#missed-trades)."
     f" Otherwise undo the transfer or trade, or take the position out of the book with {WRITE_OFF_COMMAND}."
 )
-LOST_FILLS = (
-    "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
-    " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
-    " lacks. Run `quorum control kill BOOK`, then cancel the book's orders at the venue and at once close there what"
-    " it has opened (docs/runbook.md#lost-topic)."
-)
 
 
-def reads(state: ExecutorState) -> list[Command]:
-    """Start a reconciliation, and return its reads: open orders, trades and funding, then balances and positions."""
-    commands: list[Command] = []
-    for key, instrument in state.instruments.items():
+def start_round(state: ExecutorState) -> None:
+    """Start a reconciliation by queuing its reads: open orders, trades and funding, then balances and positions."""
+    reads: list[Command] = []
+    for instrument_id, instrument in state.instruments.items():
         if instrument.is_listed:
-            commands.append(ReadOrders(key))
-        if instrument.is_listed and instrument.opened_at:
-            commands.append(ReadTrades(key, instrument.trades_until - OVERLAP_NS))
+            reads.append(ReadOrders(instrument_id))
+
+        # Until book and venue have agreed once, the book has placed nothing, so no trade can be its own.
+        if instrument.is_listed and instrument.first_agreed_at != 0:
+            reads.append(ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS))
             if instrument.market.kind == "perpetual":
-                commands.append(ReadFunding(key, instrument.funding_until - OVERLAP_NS))
+                reads.append(ReadFunding(instrument_id, instrument.funding_booked_until - READ_OVERLAP_NS))
 
-    state.failed_reads = 0
-    state.skipped = set()
-    return [*commands, ReadHoldings()]
+    state.reconcile_reads = [*reads, ReadHoldings()]
+    state.reconcile_started_at = state.now
+    state.reconcile_read_failures = 0
+    state.skipped_instruments = set()
 
 
-def on_read(state: ExecutorState, result: object) -> None:
-    """Advance a reconciliation to its next query. After the last one, compare the venue's holdings with the book's."""
-    del state.round[:1]
-    state.failed_reads = 0
+def on_read_done(state: ExecutorState, result: object) -> None:
+    """Advance a reconciliation to its next read. After the last one, compare the venue's holdings with the book's."""
+    del state.reconcile_reads[:1]
+    state.reconcile_read_failures = 0
     if isinstance(result, Holdings):
-        _compare(state, result)
+        _finish_round(state, result)
 
 
-def on_failure(state: ExecutorState) -> None:
+def on_read_failed(state: ExecutorState) -> None:
     """Count a failed read of a reconciliation.
 
     An instrument's read is skipped if it keeps failing, so that the others are still checked. The account's never is.
     """
-    state.failed_reads += 1
-    instrument = state.instruments.get(instrument_of(state.round[0]))
+    state.reconcile_read_failures += 1
+    instrument = state.instruments.get(instrument_of(state.reconcile_reads[0]))
     if instrument is None:  # the read is about the whole account
         return
 
-    key = instrument.market.instrument
-    if instrument.failing_since or key in state.skipped or state.failed_reads >= MAX_FAILURES:
-        state.skipped.add(key)
-        on_read(state, None)
+    instrument_id = instrument.market.instrument
+    has_failed_before = instrument.reads_failing_since != 0 or instrument_id in state.skipped_instruments
+    if has_failed_before or state.reconcile_read_failures >= MAX_FAILURES:
+        state.skipped_instruments.add(instrument_id)
+        on_read_done(state, None)
 
 
-def _compare(state: ExecutorState, holdings: Holdings) -> None:
+def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
     """Finish a reconciliation: report what differs for the second time, record what agrees, and schedule the next."""
-    found: list[VenueMismatch] = []
-    for key, instrument in state.instruments.items():
-        if key not in state.skipped:
-            instrument.failing_since = 0
-        elif not instrument.failing_since:  # the venue answers, so it may have dropped the instrument
-            instrument.failing_since = state.now
+    mismatches: list[VenueMismatch] = []
+    for instrument_id, instrument in state.instruments.items():
+        if instrument_id not in state.skipped_instruments:
+            instrument.reads_failing_since = 0
+        elif instrument.reads_failing_since == 0:  # the venue answers other reads, so it may have dropped this market
+            instrument.reads_failing_since = state.now
             state.recheck_markets()
-        found += _mismatches(state, instrument, holdings.locked.get(key, ZERO))
+        mismatches += _reconcile_instrument(state, instrument, holdings.locked.get(instrument_id, ZERO))
 
     # The balance is compared only if no other difference halts the book.
-    is_halted = any(each.halts for each in found)
-    balance = None if is_halted else _comparable_balance(state, holdings)
-    drift = None if balance is None else _balance_drift(state, balance)
+    is_halted = any(mismatch.halts for mismatch in mismatches)
+    balance = None if is_halted else _comparable_balance(state.instruments.values(), holdings)
+    balance_mismatch = None if balance is None else _reconcile_balance(state, balance)
+    if balance_mismatch:
+        mismatches.append(balance_mismatch)
 
     # A trade between two reads looks like a difference, so only one that the next round finds again is reported.
-    state.differences = {each: state.differences.get(each, 0) + 1 for each in (*found, drift) if each}
-    for each, rounds in state.differences.items():
-        if rounds == 2:  # noqa: PLR2004
-            report(state, each)
-    if drift in state.lasting:  # a deposit is reported once; the new balance is then the reference
-        del state.differences[drift]
-        state.balance = None
-        drift = None
+    state.rounds_by_mismatch = {mismatch: state.rounds_by_mismatch.get(mismatch, 0) + 1 for mismatch in mismatches}
+    for mismatch, rounds in state.rounds_by_mismatch.items():
+        if rounds == ROUNDS_TO_CONFIRM:
+            log.report_mismatch(state, mismatch)
+
+    # A deposit is reported once. The new balance is then the reference.
+    if balance_mismatch and balance_mismatch in state.confirmed_mismatches:
+        del state.rounds_by_mismatch[balance_mismatch]
+        state.expected_balance = None
+        balance_mismatch = None
 
     if not is_halted:
         for instrument in state.instruments.values():
-            _record_agreement(state, instrument, None if drift else balance)
+            _record_agreement(state, instrument, None if balance_mismatch else balance)
     state.reconciled_at = state.now
-    state.inventory = inventory.take(state)
-    state.reconcile_at = state.now + _next_round_ns(state)
+    state.inventory = inventory.build_inventory(state)
+    state.next_reconcile_at = state.now + _next_round_delay_ns(state)
 
 
-def _mismatches(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> list[VenueMismatch]:
-    """Return all differences between book and venue in one instrument. Open orders lock `locked` of its holding."""
-    found = list(trouble(state, instrument))
+def _reconcile_instrument(
+    state: ExecutorState, instrument: TradedInstrument, locked_quantity: Decimal
+) -> list[VenueMismatch]:
+    """Return all differences between book and venue in one instrument. Open orders lock `locked_quantity` there."""
+    mismatches = list(markets.trading_obstacles(instrument, state.now))
     if not instrument.is_listed:
-        return found
+        return mismatches
 
-    works = instrument.is_reachable and instrument.market.status == "trading"  # if not, stuck orders are no surprise
-    found += [replace(each, halts=works or each.kind == "trades") for each in _stuck_orders(state, instrument)]
-    found += _forgotten_orders(instrument)
-    found += _position_mismatch(state, instrument, locked)
+    # In a market that is down, a stuck order is no surprise, and does not halt the book. Missing trades always do.
+    is_market_up = instrument.is_reachable and instrument.market.status == "trading"
+    stuck = order_mismatches.stuck_orders(state, instrument)
+    mismatches += [replace(mismatch, halts=is_market_up or mismatch.kind == "trades") for mismatch in stuck]
+    mismatches += order_mismatches.orders_not_in_log(instrument)
+    mismatches += _reconcile_position(state, instrument, locked_quantity)
 
     # At a split, a broker may change the stops itself.
-    if instrument.is_reachable and not instrument.actions and instrument.count != "differs":
-        found += _altered_stops(state, instrument)
-    return found
+    may_be_split = instrument.pending_actions or instrument.share_count_status == "differs"
+    if instrument.is_reachable and not may_be_split:
+        mismatches += order_mismatches.reconcile_altered_stops(state, instrument)
+    return mismatches
 
 
-def _next_round_ns(state: ExecutorState) -> int:
+def _next_round_delay_ns(state: ExecutorState) -> int:
     """Return how long to wait for the next reconciliation. It comes sooner while something is in doubt."""
+    # Outside spot markets, a stop may be waiting for the holdings to confirm its position.
     instruments = state.instruments.values()
-    derivatives = (
-        instrument for instrument in instruments if instrument.market.kind != "spot" and instrument.is_reachable
-    )
-    if any(not (instrument.is_confirmed or instrument.may_close) for instrument in derivatives):
-        return WATCH_NS  # a stop may be waiting
+    for instrument in instruments:
+        needs_confirmation = instrument.market.kind != "spot" and not instrument.is_closable_confirmed
+        if needs_confirmation and instrument.is_reachable and not instrument.is_safe_to_close:
+            return FAST_POLL_NS
 
     # A difference that only one round has found needs a second round to confirm it.
-    has_new_difference = 1 in state.differences.values()
-    is_in_doubt = any(
-        instrument.unexplained or instrument.shortfall or instrument.count == "differs" for instrument in instruments
+    has_new_mismatch = 1 in state.rounds_by_mismatch.values()
+    is_holding_in_doubt = any(
+        instrument.unexplained_change or instrument.shortfall or instrument.share_count_status == "differs"
+        for instrument in instruments
     )
-    return POLL_NS if has_new_difference or is_in_doubt or state.skipped else RECONCILE_NS
+    return POLL_NS if has_new_mismatch or is_holding_in_doubt or state.skipped_instruments else RECONCILE_NS
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
     """Log that book and venue agree: once a day, and whenever that settles something that a restart must know.
 
-    That is a new reference balance, the outcome of a lost order, or a new `leeway` for changes of shares.
+    That is a new reference balance, the outcome of a lost order, or whether a change of shares may be the owner's.
     """
-    key = instrument.market.instrument
-    is_new_balance = state.balance is None and balance is not None
-    is_due = state.now - instrument.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(instrument)
-    is_due |= instrument.has_shares and instrument.leeway != (ZERO if instrument.position else UNLIMITED)
+    is_day_old = state.now - instrument.last_agreed_at >= NS_PER_DAY
+    is_new_balance = state.expected_balance is None and balance is not None
+    tolerance = ZERO if instrument.position != ZERO else UNLIMITED
+    is_new_tolerance = instrument.has_shares and instrument.share_change_tolerance != tolerance
+    is_worth_logging = is_day_old or is_new_balance or _may_have_traded_unseen(instrument) or is_new_tolerance
 
-    if is_due and _is_comparable(instrument) and not instrument.unexplained and instrument.count != "differs":
-        name = derived_id(key, f"{state.book}/reconciled", state.now)
-        other = plain(instrument.held - instrument.position)
-        write(state, AccountReconciled, name, key, instrument.trades_until, balance=balance, other_holding=other)
+    is_holding_explained = instrument.unexplained_change == ZERO and instrument.share_count_status != "differs"
+    if is_worth_logging and _is_comparable(instrument) and is_holding_explained:
+        instrument_id = instrument.market.instrument
+        log.write_event(
+            state,
+            AccountReconciled,
+            derived_id(instrument_id, f"{state.book}/reconciled", state.now),
+            instrument_id,
+            venue_time=instrument.trades_booked_until,
+            balance=balance,
+            other_holding=plain(instrument.account_holding - instrument.position),
+        )
 
 
 def _is_comparable(instrument: TradedInstrument) -> bool:
     """Return whether the book's position is settled, so that it can be compared with the venue's."""
-    return instrument.is_reachable and not instrument.actions and (instrument.is_steady or not instrument.opened_at)
+    is_settled = instrument.is_up_to_date or instrument.first_agreed_at == 0
+    return instrument.is_reachable and not instrument.pending_actions and is_settled
 
 
-def _has_lost_placement(instrument: TradedInstrument) -> bool:
-    """Return whether an order may have traded unseen since book and venue agreed. Only brokers forget trades."""
-    lost = (
-        each for each in instrument.past.values() if each.status == "lost" and each.changed_at > instrument.agreed_at
+def _may_have_traded_unseen(instrument: TradedInstrument) -> bool:
+    """Return whether an order was lost since book and venue agreed, at a venue that may have forgotten its trades."""
+    if instrument.market.kind == "spot":  # only brokers forget trades
+        return False
+    return any(
+        placement.status == "lost" and placement.changed_at > instrument.last_agreed_at
+        for placement in instrument.ended_placements.values()
     )
-    return instrument.market.kind != "spot" and any(lost)
 
 
-def _position_mismatch(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
+def _reconcile_position(
+    state: ExecutorState, instrument: TradedInstrument, locked_quantity: Decimal
+) -> Iterator[VenueMismatch]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's.
 
     This also updates how far the position can be relied on, and books transfers by the account's owner. Open orders
-    lock `locked` of the holding.
+    lock `locked_quantity` of the account's holding.
     """
-    if not instrument.opened_at:  # book and venue have never agreed
-        instrument.is_confirmed = True
-        yield from _starting_position(instrument)
+    if instrument.first_agreed_at == 0:
+        instrument.is_closable_confirmed = True
+        yield from _starting_position_mismatch(instrument)
         return
 
     # Whatever the owner's sell orders lock cannot back the book's position.
-    locked_by_book = total(each.left for each in instrument.live.values() if each.placement.side == "sell")
-    locked_by_book += total(each.quantity - each.filled for each in instrument.forgotten or () if each.side == "sell")
-    locked_by_owner = max(locked - locked_by_book, ZERO)
-    if locked_by_owner and not instrument.foreign:
-        instrument.locked_at = instrument.locked_at or state.now
-    else:
-        instrument.locked_at = 0
+    locked_by_owner = max(locked_quantity - _locked_by_book(instrument), ZERO)
+    if locked_by_owner == ZERO or instrument.owner_orders:
+        instrument.unexplained_lock_since = 0
+    elif instrument.unexplained_lock_since == 0:
+        instrument.unexplained_lock_since = state.now
 
     # After a lost order, a change of the holding may be its fill, and so cannot be put down to the owner.
-    may_be_ours = _has_lost_placement(instrument)
-    change = instrument.held - instrument.other - instrument.position
-    held = instrument.held - locked_by_owner - (instrument.other if may_be_ours else ZERO)
-    shortfall = abs(instrument.position) - covered(instrument.position, held)
-    is_whole = not (shortfall or (change and may_be_ours))
+    has_lost_order = _may_have_traded_unseen(instrument)
+    change = instrument.account_holding - instrument.owner_holding - instrument.position
+    available = instrument.account_holding - locked_by_owner - (instrument.owner_holding if has_lost_order else ZERO)
+    shortfall = abs(instrument.position) - backed_quantity(instrument.position, available)
+    is_intact = shortfall == ZERO and not (change != ZERO and has_lost_order)
 
-    # These fields decide whether closing orders may be sent, and for how much.
-    instrument.is_confirmed |= not shortfall
-    if all(placed.order.role != "entry" for placed in instrument.live.values()):  # an unbooked entry would hide it
+    # These fields decide whether closing orders may be sent, and for how much. While an entry is open, its unbooked
+    # fill could hide a shortfall.
+    placements = instrument.working_placements.values()
+    instrument.is_closable_confirmed |= shortfall == ZERO
+    if all(placement.order.role != "entry" for placement in placements):
         instrument.shortfall = min(instrument.shortfall, shortfall)
-    instrument.is_counted = is_whole and all(placed.is_steady for placed in instrument.live.values())
+    instrument.is_backed_by_holdings = is_intact and all(placement.is_open_and_booked for placement in placements)
 
-    key = instrument.market.instrument
-    if not _is_comparable(instrument):  # no news either way, so what has been reported stands
-        yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
-    elif share_count.differs(instrument):
-        instrument.count = "differs"
-        yield share_count.difference(instrument)
-    elif not is_whole:
+    instrument_id = instrument.market.instrument
+    if not _is_comparable(instrument):  # there is no news either way, so what has been reported stands
+        reported = (mismatch for mismatch in state.confirmed_mismatches if mismatch.instrument == instrument_id)
+        yield from (mismatch for mismatch in reported if mismatch.kind == "position")
+    elif share_count.suggests_split(instrument):
+        instrument.share_count_status = "differs"
+        yield share_count.describe_mismatch(instrument)
+    elif not is_intact:
+        mismatch = _describe_position(instrument, available, locked_by_owner, has_lost_order=has_lost_order)
+        _confirm_shortfall(state, instrument, mismatch, shortfall)
+        yield mismatch
+    else:
+        # The book's position is covered. A change that two rounds in a row have seen is a transfer by the owner.
+        if change != ZERO and change == instrument.unexplained_change:
+            event_id = derived_id(instrument_id, f"{state.book}/transfer", state.now)
+            log.write_event(
+                state, OtherHoldingChanged, event_id, instrument_id, quantity=plain(change), reason="transfer"
+            )
+        instrument.unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
+        instrument.shortfall = ZERO
+
+
+def _locked_by_book(instrument: TradedInstrument) -> Decimal:
+    """Return the quantity that the book's sell orders lock at the venue, including those that the log lacks."""
+    placements = instrument.working_placements.values()
+    tracked = total(placement.remaining for placement in placements if placement.params.side == "sell")
+    reports = instrument.orders_missing_from_log or ()
+    return tracked + total(report.quantity - report.filled for report in reports if report.side == "sell")
+
+
+def _describe_position(
+    instrument: TradedInstrument, available: Decimal, locked_by_owner: Decimal, *, has_lost_order: bool
+) -> VenueMismatch:
+    """Describe that the book's position is not the quantity `available` at the venue, and what to do about it."""
+    text = f"the book holds {plain(instrument.position)}, the venue {plain(available)}"
+    if locked_by_owner != ZERO:
+        text += " that other orders do not lock"
+        advice = "Cancel those orders at the venue."
+    elif has_lost_order:
+        advice = MAY_HAVE_FILLED
+    else:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."
             f" Or take the position out of the book with {WRITE_OFF_COMMAND}."
         )
-        advice = MAY_HAVE_FILLED if may_be_ours else advice
-        text = f"the book holds {plain(instrument.position)}, the venue {plain(held)}"
-        if locked_by_owner:
-            text = f"{text} that other orders do not lock"
-            advice = "Cancel those orders at the venue."
-        found = VenueMismatch("position", key, text, advice)
-        _confirm_shortfall(state, instrument, found, shortfall)
-        yield found
-    else:
-        # The book's part is covered. A change that two rounds in a row have seen is a transfer by the owner.
-        if change and change == instrument.unexplained:
-            name = derived_id(key, f"{state.book}/transfer", state.now)
-            write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
-        instrument.unexplained = instrument.held - instrument.other - instrument.position
-        instrument.shortfall = ZERO
+    return VenueMismatch("position", instrument.market.instrument, text, advice)
 
 
-def _starting_position(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield a difference if the account's holding is unexplained, before book and venue have ever agreed."""
-    # `held` is all that the account holds, and `other` is what the settings declare to be its owner's.
-    change = instrument.held - instrument.other - instrument.position
-    is_undeclared = abs(instrument.held) - covered(instrument.other, instrument.held) >= instrument.market.lot_size
-    differs = is_undeclared or (instrument.position and change)
-    if not (_is_comparable(instrument) and differs):
+    # At this stage, the owner's holding is what the settings declare.
+    holding = instrument.account_holding
+    undeclared_quantity = abs(holding) - backed_quantity(instrument.owner_holding, holding)
+    book_holding = holding - instrument.owner_holding
+    is_position_wrong = instrument.position not in (ZERO, book_holding)
+    if not _is_comparable(instrument) or not (undeclared_quantity >= instrument.market.lot_size or is_position_wrong):
         return
 
-    if instrument.forgotten:
-        who = "the executor's log"
+    if instrument.orders_missing_from_log:
+        subject = "the executor's log"
         advice = LOST_FILLS
     else:
-        who = "the book"
+        subject = "the book"
         advice = (
             "If the book has opened it, `fills` has lost records: see docs/runbook.md#lost-topic."
             " Otherwise close it at the venue, or list it under `other_holdings` of the account."
             " A book with paper fills needs a new name."
         )
-    text = f"{who} holds {plain(instrument.position)}, the venue {plain(instrument.held - instrument.other)}"
+    text = f"{subject} holds {plain(instrument.position)}, the venue {plain(book_holding)}"
     yield VenueMismatch("position", instrument.market.instrument, text, advice)
 
 
 def _confirm_shortfall(
-    state: ExecutorState, instrument: TradedInstrument, found: VenueMismatch, shortfall: Decimal
+    state: ExecutorState, instrument: TradedInstrument, mismatch: VenueMismatch, shortfall: Decimal
 ) -> None:
     """Cut stops and exits to what the account holds, if the previous reconciliation has found the same difference."""
-    if state.now < instrument.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
-        state.differences.pop(found, None)
-    elif found in state.differences:
+    if state.now < instrument.unexplained_lock_since + POLL_NS:
+        # A new lock may be another executor's stop, which the lists do not show yet. So the count starts again.
+        state.rounds_by_mismatch.pop(mismatch, None)
+    elif mismatch in state.rounds_by_mismatch:
         if shortfall > instrument.shortfall:
             for order in instrument.orders.values():
-                order.failures = 0  # they were too large
-        instrument.is_confirmed = True
+                order.failures = 0  # they failed because they were too large
+        instrument.is_closable_confirmed = True
         instrument.shortfall = shortfall
 
 
-def _altered_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield a difference for each stop that was changed at the venue. If found twice, it is canceled and placed anew.
-
-    Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
-    """
-    stops = [each for each in instrument.live.values() if each.order.role == "stop" and each.is_steady]
-    resting = total(each.altered.quantity if each.altered else each.left for each in stops)
-    is_bare = covered(instrument.position, instrument.held) - resting >= instrument.market.lot_size
-
-    for placed in stops:
-        shown = placed.altered
-        if shown and (is_bare or is_edited(instrument, placed, shown)):
-            sent = placed.placement
-            text = (
-                f"the stop for {sent.quantity} at {sent.trigger_price} has been changed at the venue"
-                f" to {plain(shown.quantity)} at {shown.trigger_price or sent.trigger_price}"
-            )
-            advice = "A running executor replaces it. Check that it has, and do not edit the book's orders."
-            found = VenueMismatch("stop", instrument.market.instrument, text, advice)
-
-            # The stop is canceled only if it can be placed again.
-            is_blocked = instrument.blocker or state.cut_off_at
-            can_return = instrument.may_close and instrument.market.status == "trading" and not is_blocked
-            if found in state.differences and can_return and not instrument.shortfall:
-                signal(state, placed, "cancel")
-            yield found
-
-
-def _forgotten_orders(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield differences for the book's orders that are missing from the log, above all those open at the venue.
-
-    A stop that was placed during an outage of the log is left out while its entry's fill has yet to be booked.
-    """
-    if instrument.has_lost_orders:
-        text = "the log has lost orders of the open position, so its stop and exits may not work"
-        yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP)
-
-    protectable = total(each.quantity for each in protectors(instrument) if each.order.role == "stop")
-    awaiting_fill = [
-        stop for stop in instrument.orders.values() if stop.lot not in instrument.lots and not instrument.is_steady
-    ]
-    for order in instrument.forgotten or ():
-        if any(stop.is_unlogged(order.id) for stop in awaiting_fill):
-            continue
-
-        # Canceling the order is good advice only if the stops in the log can protect all that is held.
-        advice = CANCEL_IT
-        held = instrument.held if order.side == "sell" else -instrument.held
-        if instrument.closable(order.side) - protectable >= instrument.market.lot_size:
-            advice = KEEP_STOP
-        elif held - protectable >= instrument.market.lot_size:  # what a forgotten entry opened passes for the owner's
-            advice = LOST_FILLS
-        yield _not_in_log(order, advice)
-
-
-def _not_in_log(order: OrderReport, advice: str) -> VenueMismatch:
-    text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
-    return VenueMismatch("order", order.instrument, text, advice)
-
-
-def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Cancel]:
-    """Yield a cancel for one of the book's orders that is missing from the log and blocks the kill switch from closing.
-
-    Stops are canceled last. The market must be open, and two reconciliations must have found that the logged stops
-    could replace all such orders.
-    """
-    if not instrument.forgotten or instrument.market.status != "trading" or instrument.blocker:
-        return
-    if not (instrument.is_steady or instrument.is_guarded):
-        return
-
-    is_killed = any(protector.order.request.observed_at <= state.killed_at for protector in protectors(instrument))
-    is_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
-    may_go = all(
-        instrument.closable(each.side) and _not_in_log(each, CANCEL_IT) in state.lasting
-        for each in instrument.forgotten
-    )
-    if is_killed and is_open and may_go and not state.is_stopping:
-        # The log has no placement for this order, so one is made up from the venue's report.
-        order = min(instrument.forgotten, key=lambda each: bool(each.trigger_price))
-        placement = Placement(
-            id=order.id,
-            instrument=order.instrument,
-            side=order.side,
-            order_type="stop" if order.trigger_price else "limit",
-            quantity=order.quantity,
-            trigger_price=order.trigger_price,
-            send_by=state.now,
-        )
-        yield Cancel(placement, order.venue_order)
-
-
-def record_cancel(state: ExecutorState, cancel: Cancel) -> None:
-    """Log that an order which is missing from the log will be canceled, before the cancel is sent.
-
-    An executor that has been replaced cannot write to the log, and so cannot send the cancel. The cancel is repeated if
-    two more reconciliations still find the order.
-    """
-    instrument = state.instruments[cancel.placement.instrument]
-    order = next(each for each in instrument.forgotten or () if each.venue_order == cancel.venue_order)
-    del state.differences[_not_in_log(order, CANCEL_IT)]
-    instrument.orders_at = 0
-    state.reconcile_at = min(state.reconcile_at, state.now + WATCH_NS)
-
-    text = f"the kill cancels order {order.venue_order}, which the log lacks"
-    report(state, VenueMismatch("order", order.instrument, text, "Check that the position closes.", halts=False))
-
-
-def _awaited_since(placed: Placed) -> int:
-    """Return since when the venue owes an answer. A cancel that has just missed the cut-off waits for the auction."""
-    is_deferred = placed.is_in_auction and placed.status == "canceling"
-    return max(placed.changed_at, placed.order.request.auction_at if is_deferred else 0)
-
-
-def _stuck_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield a difference for each order that has made no progress for too long, or that the venue keeps refusing."""
-    key = instrument.market.instrument
-    long_ago = state.now - instrument.market.in_flight_s * NS_PER_S
-    is_brief_outage = instrument.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
-    for name, placed in instrument.live.items():
-        is_overdue = placed.changed_at < long_ago and not is_brief_outage
-        if instrument.unlisted(placed) and (is_overdue or state.is_read_only):
-            text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
-            advice = (
-                "Check the position and its stop at the venue now, then book the trades with"
-                " `quorum venue check BOOK --missed-trades FILE` (docs/runbook.md#missed-trades)."
-            )
-            yield VenueMismatch("trades", key, text, advice)
-        elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:
-            text = f"the venue does not say what became of order {name}"
-            yield VenueMismatch("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
-
-    for order in instrument.orders.values():
-        is_vital = order.is_triggered or order.role in ("stop", "exit")
-        if order.refused_cancel and instrument.position:
-            text = (
-                f"the desk has canceled the stop of a position of {plain(instrument.position)}; the executor keeps it"
-            )
-            advice = "The desk has the wrong position: find the fill that the venue does not list."
-            yield VenueMismatch("stop", key, text, advice)
-        elif order.is_triggered and order.failures >= MAX_FAILURES and instrument.position:
-            text = f"the venue refuses to close the position for its {role_name(order.role)}"
-            yield VenueMismatch("stop", key, text, CLOSE_BY_HAND)
-        elif is_vital and order.unplaced >= MAX_UNPLACED and instrument.position:
-            text = f"the venue answers, but does not take the {role_name(order.role)}"
-            advice = "Protect or close the position at the venue now, and check that the account may still trade."
-            yield VenueMismatch("stop", key, text, advice)
-
-
-def _comparable_balance(state: ExecutorState, holdings: Holdings) -> Decimal | None:
-    """Return the account's balance in the quote currency, or None while the book's trades cannot account for it.
-
-    The owner's perpetuals move it, and brokers settle open positions without a trade that shows it.
-    """
-    instruments = [instrument for instrument in state.instruments.values() if instrument.is_listed]
-    owner_has_perpetuals = any(instrument.other for instrument in instruments if instrument.market.kind == "perpetual")
-    broker_has_positions = any(
-        instrument.held for instrument in instruments if instrument.market.kind not in ("spot", "perpetual")
-    )
-    is_moving = owner_has_perpetuals or broker_has_positions
-    if instruments and all(map(_is_comparable, instruments)) and not is_moving:
-        return plain(holdings.balances.get(instruments[0].market.quote, ZERO))
-    return None
-
-
-def _balance_drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
-    """Return the difference between the venue's balance and the expected one, or None if that is small or explained."""
-    if state.balance is None:
+def _comparable_balance(instruments: Iterable[TradedInstrument], holdings: Holdings) -> Decimal | None:
+    """Return the account's balance in the quote currency, or None while the book's trades cannot account for it."""
+    tradable = [instrument for instrument in instruments if instrument.is_listed]
+    if not tradable or not all(map(_is_comparable, tradable)):
         return None
 
-    expected = state.balance + margined_cost(state)
-    market = next(instrument.market for instrument in state.instruments.values() if instrument.is_listed)
-    size = max(abs(expected), *(abs(instrument.cost) for instrument in state.instruments.values()))
-    if abs(balance - expected) <= size * BALANCE_TOLERANCE:
+    # The owner's perpetuals move the balance, and brokers settle open positions without a trade that shows it.
+    for instrument in tradable:
+        kind = instrument.market.kind
+        has_owner_perpetuals = kind == "perpetual" and instrument.owner_holding != ZERO
+        has_broker_position = kind not in ("spot", "perpetual") and instrument.account_holding != ZERO
+        if has_owner_perpetuals or has_broker_position:
+            return None
+    return plain(holdings.balances.get(tradable[0].market.quote, ZERO))
+
+
+def _reconcile_balance(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
+    """Return the difference between the venue's balance and the expected one, or None if that is small or explained.
+
+    If a corporate action explains it, the expected balance is cleared, so that the venue's becomes the reference.
+    """
+    if state.expected_balance is None:
         return None
 
-    # The cash of a corporate action, such as a dividend, arrives on a day that is not known here.
-    state.payable = [each for each in state.payable if each.observed_at > state.now - PAYABLE_NS]
-    owed = [each.cash for each in state.payable]
-    change = balance - expected
-    if abs(change) <= abs(total(cash for cash in owed if cash * change > ZERO)) + size * BALANCE_TOLERANCE:
-        state.balance = None  # any part counts, since tax may be withheld; the new balance is the reference
+    # Venues round amounts in their own ways, so a small fraction of the account is tolerated.
+    instruments = state.instruments.values()
+    expected = state.expected_balance + booking.cost_of_perpetuals(instruments)
+    account_size = max(abs(expected), *(abs(instrument.cost) for instrument in instruments))
+    tolerance = account_size * BALANCE_TOLERANCE
+    drift = balance - expected
+    if abs(drift) <= tolerance:
         return None
 
+    # The cash of a corporate action, such as a dividend, arrives on a day that is not known here. Any share of it
+    # counts, since tax may be withheld.
+    expected_since = state.now - MAX_PAYMENT_DELAY_NS
+    state.unpaid_actions = [action for action in state.unpaid_actions if action.observed_at > expected_since]
+    cash_in_same_direction = total(action.cash for action in state.unpaid_actions if action.cash * drift > ZERO)
+    if abs(drift) <= abs(cash_in_same_direction) + tolerance:
+        state.expected_balance = None
+        return None
+
+    market = next(instrument.market for instrument in instruments if instrument.is_listed)
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
     return VenueMismatch("balance", market.instrument, text, advice, halts=False)
-
-
-def unfinished(instrument: TradedInstrument) -> str:
-    """Describe what failed venue calls have left undone, such as a fill without a stop; empty if there is nothing."""
-    live = instrument.live.values()
-    if instrument.failing_since and any(each.order.role == "entry" and instrument.unlisted(each) for each in live):
-        return "an entry has filled, but its trades cannot be read, so it may have no stop"
-    has_failed = any(each.is_unseen for each in live) or any(each.unplaced for each in instrument.orders.values())
-    if has_failed and lacks_stop(instrument):
-        return "the position's stop is not at the venue"
-    if any(each.status == "canceling" and each.cancels >= MAX_FAILURES for each in live):
-        return "an order cannot be canceled"
-    return ""
-
-
-def unprotected(instrument: TradedInstrument) -> Decimal:
-    """Return the quantity of a position that no stop at the venue covers, rounded down to whole lots."""
-    resting = total(
-        each.left for each in instrument.live.values() if each.order.role == "stop" and each.status == "open"
-    )
-    return plain(floor_to_step(max(abs(instrument.position) - resting, ZERO), instrument.market.lot_size))

@@ -1,445 +1,329 @@
-"""Updates each order's status from the venue's order reports.
+"""Updates each placement's status from the venue's order reports. `retries.py` decides what follows a failure.
 
-Fills are never taken from these, only from its trades.
+Fills are never taken from these reports, only from the venue's trades.
 """
 
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.executor import auctions
-from quorum.agents.executor.log import accept, end, report, signal
-from quorum.agents.executor.messages import Amend, Cancel, Find, Place
-from quorum.agents.executor.state import (
-    MAX_FAILURES,
-    MAX_LOST,
-    POLL_NS,
-    RECONCILE_NS,
-    URGENT_TRIES,
-    WATCH_NS,
-    CallBackoff,
-    ExecutorState,
-    Placed,
-    RequestedOrder,
-    TradedInstrument,
-    VenueMismatch,
-    sealed,
-)
+from quorum.agents.executor import log, retries
+from quorum.agents.executor.constants import MAX_LOST_CLOSES, POLL_NS, RECONCILE_NS, URGENT_TRIES
+from quorum.agents.executor.instrument import TradedInstrument
+from quorum.agents.executor.messages import Amend, Cancel, Find
+from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement, is_order_of_book
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.money import plain
+from quorum.ledger.money import ZERO, plain
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected, role_name
-from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.schemas.events.execution import role_name
+from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
 
-ROUNDING = Decimal("0.001")
-"""Share of a trigger by which a venue may round it."""
+TRIGGER_ROUNDING = Decimal("0.001")
+"""A venue may round a trigger price by this fraction."""
 MAX_DIVIDEND = Decimal("0.05")
-"""Share of a sell stop's trigger by which a broker may lower it on an ex-date."""
-INSISTENT_TRIES = 20
-"""Number of tries after which a closing order lets the stop return after all, unless reads meet a rate limit too."""
+"""A broker may lower a sell stop's trigger by this fraction on an ex-date."""
 
 
-def on_placed(state: ExecutorState, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
+def on_orders_sent(state: ExecutorState, sent: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
     """Handle the venue's response to new orders.
 
     An order that it omits, or calls a duplicate, is looked up afterwards.
     """
-    instrument = state.instruments[placements[0].instrument]
-    for placement in placements:
-        placed = instrument.live[placement.id]
+    instrument = state.instruments[sent[0].instrument]
+    for params in sent:
+        placement = instrument.working_placements[params.id]
         if isinstance(result, Refusal):
-            if result.kind != "duplicate" and not placed.is_repeated:  # the first request may still arrive
-                _record_refusal(state, instrument, placed, result)
-        elif listed := next((each for each in result if each.id == placement.id), None):
-            _apply_report(state, instrument, placed, listed)
+            # If the order was sent twice, the first request may still arrive.
+            if result.kind != "duplicate" and not placement.is_resent:
+                retries.record_rejection(state, instrument, placement, result)
+        else:
+            report = next((report for report in result if report.id == params.id), None)
+            if report:
+                _apply_report(state, instrument, placement, report)
 
 
-def on_asked(state: ExecutorState, command: Cancel | Amend) -> None:
+def schedule_repeat_cancel(state: ExecutorState, command: Cancel | Amend) -> None:
     """Schedule a repeat cancel after a cancel or an amendment was sent, whatever the venue replied.
 
-    The repeat is dropped once a status lookup shows that the order has ended or has its new terms.
+    The repeat is dropped once a status lookup shows that the order has ended or has been amended.
     """
     instrument = state.instruments[command.placement.instrument]
-    name = command.placement.id
-    placed = instrument.known(name)
-    if placed is None:  # a forgotten order: the list of open ones shows its end
+    client_id = command.placement.id
+    placement = instrument.find_placement(client_id)
+    if placement is None:  # the log lacks the order, and the list of open orders will show its end
         return
 
     if isinstance(command, Cancel):
-        placed.cancels += 1
+        placement.cancels_sent += 1
 
     # A cancel that met a rate limit or a busy venue is repeated soon. Otherwise the wait grows with its age.
-    was_put_off = 0 < state.times_put_off(Cancel, name) < URGENT_TRIES
-    again_at = state.now if was_put_off else state.again_at(placed.changed_at)
-    placed.cancel_at = max(again_at, state.pause.until) + NS_PER_S
+    was_throttled = 0 < state.times_throttled(Cancel, client_id) < URGENT_TRIES
+    repeat_at = state.now if was_throttled else state.next_poll_at(placement.changed_at)
+    placement.next_cancel_at = max(repeat_at, state.global_backoff.until) + NS_PER_S
 
 
-def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | None) -> None:
-    """Handle the result of an order status lookup.
+def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | None) -> None:
+    """Handle the result of an order status lookup. `report` is None if the venue does not know the order."""
+    instrument = state.instruments[params.instrument]
+    placement = instrument.working_placements.get(params.id) or instrument.ended_placements[params.id]
 
-    "Unknown order" is believed only once so much time has passed that the order cannot still be on its way.
-    """
-    instrument = state.instruments[placement.instrument]
-    placed = instrument.live.get(placement.id) or instrument.past[placement.id]
+    # A stop whose answer was not understood counts as rejected if its first lookup misses it.
+    is_first_miss = report is None and placement.status == "sent" and placement.looked_up_at == 0
+    if is_first_miss and placement.seems_rejected:
+        retries.count_failure(state, placement)
+    placement.looked_up_at = state.command_sent_at
+    placement.lookup_answer_number = state.answer_number
 
-    # A stop whose answer was not understood counts as refused if its first lookup misses it.
-    if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
-        _count_failure(state, placed)
-    placed.found_at = state.asked_at
-    placed.found_turn = state.turn
-
-    deadline = _visible_by(instrument, placement)
-    if listed is not None:
-        _apply_report(state, instrument, placed, listed)
-    elif state.asked_at <= deadline:
-        placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
+    # "Unknown order" is believed only once so much time has passed that the order cannot still be on its way.
+    deadline = _visible_by(instrument.market, params)
+    if report is not None:
+        _apply_report(state, instrument, placement, report)
+    elif state.command_sent_at <= deadline:
+        placement.next_lookup_at = min(state.next_poll_at(placement.changed_at), deadline + 1)
     else:
-        _record_missing(state, instrument, placed)
+        _record_missing(state, instrument, placement)
 
 
-def on_identified(state: ExecutorState, instrument: TradedInstrument, venue_order: str, name: str) -> None:
+def on_client_id(state: ExecutorState, instrument: TradedInstrument, venue_order_id: str, client_id: str) -> None:
     """Link a venue's order id to its client order id, so that an entry's fills can be booked even if lookups fail."""
-    instrument.client_ids[venue_order] = name
-    instrument.attributed_at = state.now
-    if sealed(state.book, name) == name:  # the id is one of the book's, so it may be that of a stop which the log lacks
-        instrument.seek()
+    instrument.client_id_by_venue_id[venue_order_id] = client_id
+    instrument.client_id_read_at = state.now
+    if is_order_of_book(state.book, client_id):  # it may be a stop that the log lacks
+        instrument.schedule_stop_search()
 
     # An entry that has traded has reached the venue, even if no answer has said so.
-    placed = instrument.live.get(name)
-    if placed and placed.order.role == "entry" and placed.status == "sent":
-        accept(state, placed.order, venue_order)
-        signal(state, placed, "seen_open", venue_order)
+    placement = instrument.working_placements.get(client_id)
+    if placement and placement.order.role == "entry" and placement.status == "sent":
+        log.accept_order(state, placement.order, venue_order_id)
+        log.advance_placement(state, placement, "seen_open", venue_order_id)
 
 
-def _record_missing(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
+def _record_missing(state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement) -> None:
     """Record that the venue does not know a placement, and have the position checked."""
     # A stop that never arrived is a failure, unless that is counted already or another has taken its place.
     # One that was open may have been canceled by someone else.
-    order = placed.order
-    if placed.status == "sent" and order.role == "stop":
-        order.failures += not (placed.seems_refused or placed.is_overtaken)
-    instrument.is_contested |= placed.status == "open" and order.role == "stop"
-    signal(state, placed, "absent", reason="the venue does not know the order")
+    order = placement.order
+    is_counted_or_harmless = placement.seems_rejected or placement.is_superseded
+    if placement.status == "sent" and order.role == "stop" and not is_counted_or_harmless:
+        order.failures += 1
+    instrument.has_outside_activity |= placement.status == "open" and order.role == "stop"
+    log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
 
     # A closing order that keeps getting lost lets the stop return, unless the stop can rest beside it.
-    if order.unplaced >= MAX_LOST and not (order.is_triggered and instrument.may_repeat_stop):
-        _give_way(instrument, placed, state.now + RECONCILE_NS)
-    placed.find_at = NEVER
-    _recount(state, instrument)
+    can_stop_rest_beside = order.is_triggered and instrument.may_repeat_stop
+    if order.undelivered_tries >= MAX_LOST_CLOSES and not can_stop_rest_beside:
+        retries.let_stop_return(instrument, placement, state.now + RECONCILE_NS)
+    placement.next_lookup_at = NEVER
+    _recheck_position(state, instrument)
 
 
-def on_open_orders(state: ExecutorState, instrument: TradedInstrument, listing: Sequence[OrderReport]) -> None:
+def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orders: Sequence[OrderReport]) -> None:
     """Compare the venue's list of open orders with ours, and schedule a lookup for each of ours that is missing."""
-    instrument.orders_at = state.now + POLL_NS
-    instrument.listed_turn = state.turn
-    _note_listing(instrument, listing)
+    instrument.next_orders_read_at = state.now + POLL_NS
+    instrument.orders_answer_number = state.answer_number
 
-    # Each of our orders counts as missing until it is seen in the list below.
-    for placed in instrument.live.values():
-        if _should_be_listed(state, instrument, placed):
-            placed.find_at = 0
-            placed.unlisted_at = placed.unlisted_at or state.now
+    # Brokers adjust, replace or cancel stops at a split, so a stop that has changed or gone calls for a share count.
+    if any(earlier not in open_orders for earlier in instrument.venue_open_orders if earlier.trigger_price):
+        instrument.require_share_count()
+    instrument.venue_open_orders = list(open_orders)
 
-    # A listed order is one that we track, one of the book's that the log lacks, or someone else's.
-    forgotten = []
-    unknown: list[OrderReport] = []
-    for listed in listing:
-        # A MetaTrader broker may overwrite the client id, and Alpaca chooses that of an attached stop.
-        unnamed = (each for each in instrument.live.values() if each.placement.parent or not listed.id)
-        by_number = (each for each in unnamed if listed.venue_order in each.venue_orders)
-        ours = instrument.known(listed.id) or next(by_number, None)
-        if ours and ours.status != "ended":
-            _apply_report(state, instrument, ours, listed)
-        elif ours or sealed(state.book, listed.id) == listed.id:
-            forgotten.append(listed)
-            instrument.client_ids[listed.venue_order] = listed.id
+    # Each of our orders counts as missing until it is met in the list below.
+    for placement in instrument.working_placements.values():
+        if _must_show_as_open(instrument.market, placement, state.command_sent_at):
+            placement.next_lookup_at = 0
+            placement.absent_from_open_orders_since = placement.absent_from_open_orders_since or state.now
+
+    # An open order is one that we track, one of the book's that the log lacks, or someone else's.
+    missing_from_log = []
+    unrecognized = []
+    for report in open_orders:
+        tracked = _placement_of_report(instrument, report)
+        if tracked and tracked.status != "ended":
+            _apply_report(state, instrument, tracked, report)
+        elif tracked or is_order_of_book(state.book, report.id):
+            missing_from_log.append(report)
+            instrument.client_id_by_venue_id[report.venue_order] = report.id
         else:
-            unknown.append(listed)
-    _note_foreign(instrument, unknown)
+            unrecognized.append(report)
+    _store_owner_orders(instrument, unrecognized)
 
-    # A new order that the log lacks may be an unlogged stop. One that disappears from the list may have filled.
-    if any(each not in (instrument.forgotten or ()) for each in forgotten):
-        instrument.seek()
-    if forgotten != instrument.forgotten:
-        instrument.forgotten = forgotten
-        _recount(state, instrument)
-
-    # If lookups fail, an order that is missing from two lists counts as ended. The trades show how much of it filled.
-    for placed in list(instrument.live.values()):
-        cannot_find = state.backoffs.get((Find, placed.placement.id), CallBackoff()).failures >= MAX_FAILURES
-        is_missing_again = 0 < placed.unlisted_at <= state.now - POLL_NS
-        if cannot_find and _should_be_listed(state, instrument, placed) and is_missing_again:
-            _record_missing(state, instrument, placed)
+    # A new order that the log lacks may be a stop from an outage of the log. One that disappears may have filled.
+    if any(report not in (instrument.orders_missing_from_log or ()) for report in missing_from_log):
+        instrument.schedule_stop_search()
+    if missing_from_log != instrument.orders_missing_from_log:
+        instrument.orders_missing_from_log = missing_from_log
+        _recheck_position(state, instrument)
+    _record_untraceable_orders(state, instrument)
 
 
-def _note_listing(instrument: TradedInstrument, listing: Sequence[OrderReport]) -> None:
-    if any(order not in listing for order in instrument.listing if order.trigger_price):
-        instrument.count_again()  # brokers adjust, replace or cancel stops at a split
-    instrument.listing = list(listing)
+def _record_untraceable_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Count a placement as missing if its lookups keep failing, and two lists of open orders have lacked it.
 
-
-def _note_foreign(instrument: TradedInstrument, unknown: list[OrderReport]) -> None:
-    """Store which of the `unknown` open orders are the account owner's.
-
-    That is all but the stops attached to our entries, which are known only by their terms until the fill is booked.
+    The trades then show how much of it has filled.
     """
-    ours = (*instrument.live.values(), *instrument.past.values())
-    stops = (placed.placement.attached for placed in ours if placed.placement.stop_id)
-    attached = {(stop.side, stop.trigger_price) for stop in stops}
-    was_blocked = instrument.blocker
-    instrument.foreign = [order for order in unknown if (order.side, order.trigger_price) not in attached]
+    for placement in list(instrument.working_placements.values()):
+        is_missing_again = 0 < placement.absent_from_open_orders_since <= state.now - POLL_NS
+        is_untraceable = is_missing_again and state.keeps_failing(Find, placement.params.id)
+        if is_untraceable and _must_show_as_open(instrument.market, placement, state.command_sent_at):
+            _record_missing(state, instrument, placement)
+
+
+def _placement_of_report(instrument: TradedInstrument, report: OrderReport) -> TrackedPlacement | None:
+    """Return the placement that an open order at the venue is, by its client order id or else by the venue's id."""
+    by_client_id = instrument.find_placement(report.id)
+    if by_client_id:
+        return by_client_id
+
+    # A MetaTrader broker may overwrite the client id, and Alpaca chooses that of an attached stop.
+    for placement in instrument.working_placements.values():
+        is_client_id_useless = bool(placement.params.parent) or not report.id
+        if is_client_id_useless and report.venue_order in placement.venue_order_ids:
+            return placement
+    return None
+
+
+def _store_owner_orders(instrument: TradedInstrument, unrecognized: list[OrderReport]) -> None:
+    """Store which of the open orders without an id of the book's are the account owner's."""
+    # That is all but the stops attached to our entries. Until the fill is booked, only side and trigger identify those.
+    placements = (*instrument.working_placements.values(), *instrument.ended_placements.values())
+    attached_stops = (placement.params.attached for placement in placements if placement.params.stop_id)
+    ours = {(stop.side, stop.trigger_price) for stop in attached_stops}
+    was_blocked = instrument.blocking_owner_order is not None
+    instrument.owner_orders = [report for report in unrecognized if (report.side, report.trigger_price) not in ours]
 
     # Orders that the owner's order has held up are tried again at once.
-    if was_blocked and not instrument.blocker:
+    if was_blocked and instrument.blocking_owner_order is None:
         for order in instrument.orders.values():
             order.retry_at = 0
-            order.rest_at = 0
+            order.retry_resting_at = 0
 
 
-def _should_be_listed(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> bool:
-    """Return whether a placement must be among the venue's open orders by now, unless it has ended.
+def _must_show_as_open(market: Market, placement: TrackedPlacement, requested_at: int) -> bool:
+    """Return whether a placement must be in a list of open orders that was requested at this time, unless it has ended.
 
     An unconfirmed entry does not count. Only a lookup settles it, since it could otherwise trade twice.
     """
-    if placed.status == "sent":
-        return placed.order.role != "entry" and state.asked_at > _visible_by(instrument, placed.placement)
-    return placed.status in ("open", "canceling")
+    if placement.status == "sent":
+        return placement.order.role != "entry" and requested_at > _visible_by(market, placement.params)
+    return placement.status in ("open", "canceling")
 
 
-def _recount(state: ExecutorState, instrument: TradedInstrument) -> None:
+def _recheck_position(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Have trades and holdings read before anything is closed."""
-    instrument.doubt()
-    instrument.count_again()
-    instrument.is_confirmed = False
-    state.reconcile_at = min(state.reconcile_at, state.now)
+    instrument.mark_position_stale()
+    instrument.require_share_count()
+    instrument.is_closable_confirmed = False
+    state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
 
-def _visible_by(instrument: TradedInstrument, placement: Placement) -> int:
+def _visible_by(market: Market, params: Placement) -> int:
     """Return when a placement is visible at the latest, even if a frozen executor sent it at the last moment."""
-    return placement.send_by + instrument.market.in_flight_s * NS_PER_S
+    return params.send_by + market.in_flight_s * NS_PER_S
 
 
-def _apply_report(state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
+def _apply_report(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, report: OrderReport
+) -> None:
     """Update a placement from the venue's report of it, and decide when to look it up again."""
-    if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
-        _record_refusal(
-            state, instrument, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue")
-        )
+    if report.status == "rejected" and placement.status == "sent" and report.filled == ZERO:
+        rejection = Refusal(kind="invalid", reason=report.reason or "rejected by the venue")
+        retries.record_rejection(state, instrument, placement, rejection)
         return
 
-    _compare_terms(state, instrument, placed, listed)
-    accept(state, placed.order, listed.venue_order)
-    if listed.filled > max(placed.reported, placed.booked):  # there are trades that have not been read
-        instrument.doubt()
-    placed.reported = max(placed.booked if listed.is_estimate else placed.reported, listed.filled)
-    placed.unlisted_at = 0
+    _track_stop_changes(state, instrument, placement, report)
+    log.accept_order(state, placement.order, report.venue_order)
+    placement.absent_from_open_orders_since = 0
+
+    # Venues answer from caches, so the filled quantity never shrinks, unless the venue says that it is an estimate.
+    if report.filled > max(placement.reported_filled, placement.booked_quantity):
+        instrument.mark_position_stale()  # there are trades that have not been read
+    min_filled = placement.booked_quantity if report.is_estimate else placement.reported_filled
+    placement.reported_filled = max(min_filled, report.filled)
 
     # A placement that has lasted for a minute clears its order's failures. One that ends sooner may count as one.
-    is_young = state.now - placed.placement.send_by < NS_PER_MIN
-    if listed.status == "open":
-        signal(state, placed, "seen_open", listed.venue_order)
-        if listed.is_inactive:
-            _report_inactive(state, placed.order)
-        if 0 < listed.quantity < placed.placement.quantity and placed.order.is_unlogged(listed.id):
-            signal(state, placed, "cancel")  # it was recorded unseen, and protects less than the log says
-        rests = placed.status == "open" and not placed.is_immediate
-        placed.find_at = NEVER if rests else state.again_at(placed.changed_at)
+    is_young = state.now - placement.params.send_by < NS_PER_MIN
+    if report.status == "open":
+        log.advance_placement(state, placement, "seen_open", report.venue_order)
+        if report.is_inactive:
+            _report_inactive(state, placement.order)
+
+        # A stop from an outage of the log may have been logged with a guessed quantity, and protect less than that.
+        if 0 < report.quantity < placement.params.quantity and placement.order.matches_unlogged_id(report.id):
+            log.advance_placement(state, placement, "cancel")
+        is_resting = placement.status == "open" and not placement.is_immediate
+        placement.next_lookup_at = NEVER if is_resting else state.next_poll_at(placement.changed_at)
         if not is_young:
-            placed.order.failures = 0
+            placement.order.failures = 0
         return
 
     # The placement has ended. It is looked up again only if its filled quantity is still an estimate.
-    _plan_retry(state, instrument, placed, listed, is_young=is_young)
-    reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
-    signal(state, placed, "seen_ended", listed.venue_order, reason)
-    placed.find_at = state.again_at(placed.changed_at) if listed.is_estimate else NEVER
-
-
-def _plan_retry(
-    state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport, *, is_young: bool
-) -> None:
-    """Decide when an order whose placement has ended is tried again.
-
-    If the venue has ended it unasked and unfilled, the position is checked again too. That counts as a failure only if
-    the placement `is_young`: less than a minute old.
-    """
-    if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
-        instrument.doubt()
-        instrument.count_again()
-        instrument.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
-        has_missed_its_price = placed.order.is_limit_exit and placed.is_immediate
-        may_be_flat = placed.order.role == "stop" and instrument.lost_closers
-        if has_missed_its_price or may_be_flat:  # neither is a failure
-            _delay_retry(placed, state.now + WATCH_NS)
-        elif is_young and state.now >= instrument.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
-            _count_failure(state, placed)
-    elif placed.status == "canceling" and placed.is_close and placed.order.is_limit_exit:  # it has lapsed
-        _delay_retry(placed, state.now + POLL_NS)
+    retries.schedule_retry_after_end(state, instrument, placement, report, is_young=is_young)
+    default_reason = "" if report.status == "filled" else f"{report.status} at the venue"
+    log.advance_placement(state, placement, "seen_ended", report.venue_order, report.reason or default_reason)
+    placement.next_lookup_at = state.next_poll_at(placement.changed_at) if report.is_estimate else NEVER
 
 
 def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
     """Alert once if the venue holds back a closing order. A second one could reverse the position."""
-    if order.role != "entry" and not order.is_reported_inactive:
-        order.is_reported_inactive = True
+    if order.role != "entry" and not order.has_alerted_inactive:
+        order.has_alerted_inactive = True
         text = f"the venue lists the {role_name(order.role)} as inactive, so it may not trade"
         advice = "Check it there now."
-        report(state, VenueMismatch("stop", order.request.instrument, text, advice, halts=False))
+        log.report_mismatch(state, VenueMismatch("stop", order.request.instrument, text, advice, halts=False))
 
 
-def _compare_terms(state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
-    """Record an amendment that has taken effect, and notice one that someone else has made."""
-    altered_before = placed.altered
-    placed.altered = None
-    if listed.status != "open" or listed.filled or placed.booked or placed.placement.order_type != "stop":
+def _track_stop_changes(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, report: OrderReport
+) -> None:
+    """Compare a resting stop with the venue's report of it: record our amendment, or notice someone else's edit."""
+    was_altered = placement.altered_report is not None
+    placement.altered_report = None
+    sent = placement.params
+    is_unfilled = report.filled == ZERO and placement.booked_quantity == ZERO
+    if report.status != "open" or not is_unfilled or sent.order_type != "stop":
         return
 
-    # A stop with other terms than were sent is left to a reconciliation, which starts at once.
-    if placed.status == "open" and (is_edited(instrument, placed, listed) or 0 < listed.quantity < placed.left):
-        placed.altered = listed
-        if altered_before is None:
-            state.reconcile_at = min(state.reconcile_at, state.now)
+    # A stop with another quantity or trigger than was sent is left to a reconciliation, which starts at once.
+    has_shrunk = 0 < report.quantity < placement.remaining
+    if placement.status == "open" and (is_stop_edited(instrument.market, sent, report) or has_shrunk):
+        placement.altered_report = report
+        if not was_altered:
+            state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
-    # Where stops can be amended, new terms come from our own amendment, or else from someone else.
-    if not (listed.trigger_price and instrument.market.amends_stops):
+    # Where stops can be amended, a change comes from our own amendment, or else from someone else.
+    if not (report.trigger_price and instrument.market.amends_stops):
         return
-    new = placed.amendment
-    terms = (listed.quantity, listed.trigger_price)
-    if placed.status == "open":
-        instrument.is_contested |= terms != (placed.placement.quantity, placed.placement.trigger_price)
-    elif placed.status == "canceling" and new and new.order.is_wanted and terms == (new.quantity, new.trigger_price):
-        quantity = plain(new.quantity)
-        trigger = plain(new.trigger_price)
-        signal(state, placed, "amended", order=new.order.request.id, quantity=quantity, trigger_price=trigger)
-        placed.amendment = None
-        placed.cancel_at = 0
+    reported = (report.quantity, report.trigger_price)
+    amendment = placement.pending_amendment
+    has_taken_effect = amendment is not None and reported == (amendment.quantity, amendment.trigger_price)
+    if placement.status == "open":
+        instrument.has_outside_activity |= reported != (sent.quantity, sent.trigger_price)
+    elif placement.status == "canceling" and amendment and has_taken_effect and amendment.order.is_wanted:
+        log.advance_placement(
+            state,
+            placement,
+            "amended",
+            order=amendment.order.request.id,
+            quantity=plain(amendment.quantity),
+            trigger_price=plain(amendment.trigger_price),
+        )
+        placement.pending_amendment = None
+        placement.next_cancel_at = 0
 
 
-def is_edited(instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> bool:
+def is_stop_edited(market: Market, sent: Placement, report: OrderReport) -> bool:
     """Return whether someone else has enlarged or moved a stop at the venue.
 
     A stock broker's own adjustments for splits and dividends are allowed for.
     """
-    sent = placed.placement.trigger_price
-    shown = listed.trigger_price
-    has_moved = bool(sent and shown and abs(shown - sent) > max(instrument.market.tick_size, sent * ROUNDING))
-    if instrument.market.kind != "margin":
-        return has_moved or listed.quantity > placed.placement.quantity
+    has_moved = False
+    may_be_dividend = False
+    if sent.trigger_price and report.trigger_price:
+        drop = sent.trigger_price - report.trigger_price
+        has_moved = abs(drop) > max(market.tick_size, sent.trigger_price * TRIGGER_ROUNDING)
+        may_be_dividend = report.side == "sell" and 0 < drop <= sent.trigger_price * MAX_DIVIDEND
+    if market.kind != "margin":  # only stocks have corporate actions
+        return has_moved or report.quantity > sent.quantity
 
     # A split changes the quantity as well as the trigger, and a dividend lowers a sell stop a little.
-    may_be_dividend = sent and shown and listed.side == "sell" and 0 < sent - shown <= sent * MAX_DIVIDEND
-    return has_moved and listed.quantity == placed.placement.quantity and not may_be_dividend
-
-
-def _record_refusal(state: ExecutorState, instrument: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
-    """Record that the venue has refused a placement, and decide whether and when its order is tried again."""
-    order = placed.order
-    signal(state, placed, "refusal", reason=refusal.reason)
-
-    # A busy venue or a late request is no fault of the order, so it does not count as a failure.
-    is_busy = refusal.kind == "busy" and instrument.market.status != "suspended"
-    if is_busy or refusal.kind == "late" or order.is_ended:
-        order.unplaced += 1
-        if is_busy:
-            _wait_out(state, instrument, placed)
-        return
-
-    if placed.is_in_auction:  # it gets another chance as an ordinary order
-        auctions.report_refusal(state, order, refusal.reason)
-        instrument.doubt()
-        return
-
-    if refusal.kind == "invalid":  # the trading filters may have changed
-        state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
-    elif refusal.kind == "funds":  # the account may have lost some of the position
-        state.reconcile_at = min(state.reconcile_at, state.now)
-
-    if order.role == "entry":
-        _reject_entry(state, order, refusal)
-    else:
-        _retry_close(state, instrument, placed, refusal)
-
-
-def _retry_close(state: ExecutorState, instrument: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
-    """Decide when and how a refused stop, take-profit or exit is tried again."""
-    order = placed.order
-    instrument.doubt()  # the position may be smaller than it seems
-
-    is_newly_locked = state.now < instrument.locked_at + POLL_NS
-    may_be_locked = is_newly_locked or any(each.may_be_lost for each in instrument.live.values())
-    if instrument.market.status == "suspended" or instrument.blocker:  # nothing is given up for that
-        _delay_retry(placed, state.now + RECONCILE_NS)
-    elif instrument.lost_closers or (refusal.kind == "funds" and may_be_locked):
-        # An order that does not show yet may have closed or locked the position.
-        _delay_retry(placed, state.now + WATCH_NS)
-    elif placed.partner:
-        order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
-    elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
-        instrument.trigger(order)
-    else:
-        _count_failure(state, placed)
-
-
-def _wait_out(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
-    """Handle a busy venue's refusal of an order: decide whether a closing order lets the stop return meanwhile.
-
-    After `MAX_FAILURES` in a row, also check once whether the venue has suspended the market.
-    """
-    order = placed.order
-    if order.unplaced == MAX_FAILURES:
-        state.recheck_markets(POLL_NS)
-
-    if state.now < state.throttled_until:  # reads meet a rate limit too
-        max_tries = URGENT_TRIES
-        turn_ns = 2 * POLL_NS
-    else:
-        max_tries = INSISTENT_TRIES
-        turn_ns = POLL_NS
-
-    # If the venue puts off the returning stop too, the closing order keeps its turn for a while. Otherwise, placing and
-    # canceling the stop could use up a rate limit for ever. A triggered stop's count includes this refusal.
-    stops = (each for each in instrument.orders.values() if each.role == "stop")
-    put_off = (stop.request.id for stop in stops if state.times_put_off(Place, stop.request.id) > (stop is order))
-    if order.unplaced > max_tries or all(state.now >= state.backoffs[Place, name].until + turn_ns for name in put_off):
-        _give_way(instrument, placed, state.now + min(order.unplaced * NS_PER_S, POLL_NS))
-
-
-def _reject_entry(state: ExecutorState, order: RequestedOrder, refusal: Refusal) -> None:
-    """End an entry that the venue has refused. A lack of funds also raises an alert."""
-    if refusal.kind == "forbidden":
-        end(state, order, OrderCanceled, f"{DECLINED}the venue forbids it: {refusal.reason}")
-        return
-    end(state, order, OrderRejected, refusal.reason)
-    if refusal.kind == "funds":
-        text = "the account cannot pay for an entry"
-        advice = "Fund it, or lower the book's `cash`."
-        report(state, VenueMismatch("balance", order.request.instrument, text, advice, halts=False))
-
-
-def _give_way(instrument: TradedInstrument, placed: Placed, until: int) -> None:
-    """Put off a closing order that fails to arrive until `until`, so that the stop which made room for it returns."""
-    order = placed.order
-    is_closing = placed.is_close or (placed.is_in_auction and order.role == "exit")
-    needs_place = is_closing and not (order.role == "exit" and instrument.is_guarded)
-    can_return = instrument.market.has_stops and (order.role != "stop" or order.may_rest)
-    if needs_place and can_return:
-        order.retry_at = until
-
-
-def _count_failure(state: ExecutorState, placed: Placed) -> None:
-    """Count a failure of a placement's order, and delay its next try by a second per failure, up to `POLL_NS`.
-
-    A triggered stop's failure to rest does not count: `failures` is then about its market order. During an outage of
-    the log no market order can take over, so every failure counts, and the first `URGENT_TRIES` delays are one second.
-    """
-    order = placed.order
-    if state.cut_off_at or not placed.is_fallback:
-        order.failures += 1
-    wait_s = 1 if state.cut_off_at and order.failures < URGENT_TRIES else max(order.failures, 1)
-    _delay_retry(placed, state.now + min(wait_s * NS_PER_S, POLL_NS))
-
-
-def _delay_retry(placed: Placed, until: int) -> None:
-    """Delay the next try of a placement's order. A triggered stop has separate timers for resting and for closing."""
-    if placed.is_fallback:
-        placed.order.rest_at = until
-    else:
-        placed.order.retry_at = until
+    return has_moved and report.quantity == sent.quantity and not may_be_dividend

@@ -7,40 +7,37 @@ The halt ends when the count agrees again: the split is booked, the position wri
 
 from decimal import Decimal
 
-from quorum.agents.executor.inventory import terms_of
-from quorum.agents.executor.log import end
+from quorum.agents.executor import log
+from quorum.agents.executor.calls import Priority, VenueCall
+from quorum.agents.executor.constants import WRITE_OFF_COMMAND
+from quorum.agents.executor.instrument import TradedInstrument, backed_quantity
+from quorum.agents.executor.inventory import describe_order
 from quorum.agents.executor.messages import ReadHoldings, ReadTrades
-from quorum.agents.executor.state import (
-    MAX_FAILURES,
-    WRITE_OFF_COMMAND,
-    CallBackoff,
-    ExecutorState,
-    TradedInstrument,
-    VenueMismatch,
-    covered,
-)
-from quorum.agents.executor.tasks import Rank, VenueCall
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, plain
 from quorum.schemas.events.execution import OrderRejected
 
 HALTED = "the instrument is halted, because its shares have changed without a trade"
-SAME_VALUE = Decimal("0.02")
-"""Share of a stop's value by which rounding may change it at a split."""
-WAY_OUT = (
+SPLIT_ROUNDING = Decimal("0.02")
+"""At a split, rounding may change a stop's value by this fraction."""
+HALT_ADVICE = (
     "The executor sends no order in it, not even for a kill. Check its stop at the venue now. A split ends this once"
     f" a feed of the book lists it. Otherwise run {WRITE_OFF_COMMAND}, and then close the"
     " shares at the venue. See docs/runbook.md#changed-shares."
 )
 
 
-def differs(instrument: TradedInstrument) -> bool:
+def suggests_split(instrument: TradedInstrument) -> bool:
     """Return whether the broker's share count differs from the book's in a way that a split could explain."""
-    # `leeway` is the change without a trade that may be the owner's. It is infinite if the book has stayed flat.
-    if not instrument.has_shares or instrument.leeway.is_infinite() or not (instrument.position or instrument.held):
+    # The tolerance is infinite if the book has stayed flat. Any change is then the owner's affair.
+    if not instrument.has_shares or instrument.share_change_tolerance.is_infinite():
         return False
-    lacks_some = covered(instrument.position, instrument.held) < abs(instrument.position)
-    change = instrument.held - instrument.other - instrument.position
-    return lacks_some or abs(change) > instrument.leeway or _has_split_stop(instrument)
+    if instrument.position == ZERO and instrument.account_holding == ZERO:
+        return False
+
+    lacks_shares = backed_quantity(instrument.position, instrument.account_holding) < abs(instrument.position)
+    unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
+    return lacks_shares or abs(unexplained_change) > instrument.share_change_tolerance or _has_split_stop(instrument)
 
 
 def _has_split_stop(instrument: TradedInstrument) -> bool:
@@ -48,120 +45,124 @@ def _has_split_stop(instrument: TradedInstrument) -> bool:
 
     This can show a split before the new shares are in the account.
     """
-    steady = (placed for placed in instrument.live.values() if placed.is_steady)
-    sent = {venue_order: placed.placement for placed in steady for venue_order in placed.venue_orders}
+    resting = (placement for placement in instrument.working_placements.values() if placement.is_open_and_booked)
+    sent_by_venue_id = {venue_id: placement.params for placement in resting for venue_id in placement.venue_order_ids}
 
-    for shown in instrument.listing:
-        stop = sent.get(shown.venue_order)
-        if stop and stop.trigger_price and shown.trigger_price:
-            share_ratio = shown.quantity / stop.quantity
-            price_ratio = shown.trigger_price / stop.trigger_price
-            has_same_value = abs(share_ratio * price_ratio - 1) < SAME_VALUE
-            have_both_changed = min(abs(share_ratio - 1), abs(price_ratio - 1)) > SAME_VALUE
+    for report in instrument.venue_open_orders:
+        sent = sent_by_venue_id.get(report.venue_order)
+        if sent and sent.trigger_price and report.trigger_price:
+            share_ratio = report.quantity / sent.quantity
+            price_ratio = report.trigger_price / sent.trigger_price
+            has_same_value = abs(share_ratio * price_ratio - 1) < SPLIT_ROUNDING
+            have_both_changed = min(abs(share_ratio - 1), abs(price_ratio - 1)) > SPLIT_ROUNDING
             if has_same_value and have_both_changed:
                 return True
     return False
 
 
 def on_holdings(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Compare the broker's share count with the book's, if a count is due, and note a difference that has gone.
+    """Compare the broker's share count with the book's if a count is due, and clear a difference that has gone.
 
     A new difference starts a reconciliation, unless a pending fill may explain it.
     """
-    instrument.counted_at = state.now
-    may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in instrument.live.values())
-    if instrument.count == "due" and differs(instrument) and not may_have_traded:
-        instrument.count = "differs"
-        state.reconcile_at = min(state.reconcile_at, state.now)
-    elif instrument.count == "due" or not differs(instrument):
-        instrument.count = "agrees"
+    instrument.shares_counted_at = state.now
+    may_have_traded = any(
+        placement.status == "sent" or placement.reported_filled > placement.booked_quantity
+        for placement in instrument.working_placements.values()
+    )
+    is_count_due = instrument.share_count_status == "due"
+    if is_count_due and suggests_split(instrument) and not may_have_traded:
+        instrument.share_count_status = "differs"
+        state.next_reconcile_at = min(state.next_reconcile_at, state.now)
+    elif is_count_due or not suggests_split(instrument):
+        instrument.share_count_status = "agrees"
 
 
-def review(state: ExecutorState, instrument: TradedInstrument) -> None:
+def update_status(instrument: TradedInstrument, now: int) -> None:
     """Lift a halt if the share count now agrees, and ask for a new count before an order that waited for the open."""
-    if instrument.count == "differs" and not differs(instrument):
-        instrument.count = "agrees"
-    if any(instrument.counted_at < order.request.place_from <= state.now for order in instrument.orders.values()):
-        instrument.count_again()
+    if instrument.share_count_status == "differs" and not suggests_split(instrument):
+        instrument.share_count_status = "agrees"
+    if any(instrument.shares_counted_at < order.request.place_from <= now for order in instrument.orders.values()):
+        instrument.require_share_count()
 
 
-def must_wait(state: ExecutorState, instrument: TradedInstrument) -> bool:
+def blocks_orders(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether orders must wait because the broker's share count differs from the book's, or is being checked.
 
     If the check itself keeps failing, stops and exits are not held up.
     """
     if not (instrument.has_shares and instrument.is_listed):
         return False
-    if instrument.count == "differs":
+    if instrument.share_count_status == "differs":
         # Until a split is certain, a trade that has not been read may explain the difference.
-        is_certain = reported(state, instrument) is not None or _has_split_stop(instrument)
-        return is_certain or not _keeps_failing(state, ReadTrades, instrument.market.instrument)
-    return instrument.count == "due" and bool(instrument.position) and not _keeps_failing(state, ReadHoldings, "")
+        is_certain = confirmed_mismatch(state, instrument) is not None or _has_split_stop(instrument)
+        return is_certain or not state.keeps_failing(ReadTrades, instrument.market.instrument)
+
+    needs_count = instrument.share_count_status == "due" and instrument.position != ZERO
+    return needs_count and not state.keeps_failing(ReadHoldings, "")
 
 
-def _keeps_failing(state: ExecutorState, read: type, instrument: str) -> bool:
-    return state.backoffs.get((read, instrument), CallBackoff()).failures >= MAX_FAILURES
-
-
-def reported(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatch | None:
+def confirmed_mismatch(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatch | None:
     """Return the share-count mismatch that halts an instrument, or None until two reconciliations have confirmed it."""
-    if instrument.count != "differs":
+    if instrument.share_count_status != "differs":
         return None
-    about = "position", instrument.market.instrument
-    return next((each for each in state.lasting if (each.kind, each.instrument) == about), None)
+    for mismatch in state.confirmed_mismatches:
+        if mismatch.kind == "position" and mismatch.instrument == instrument.market.instrument:
+            return mismatch
+    return None
 
 
-def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """In an instrument that is halted for a suspected split, cancel open entries, undo triggers, and reject moves.
+def update_halted_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """If a suspected split halts an instrument, cancel its open entries, undo triggers, and reject moved stops.
 
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
     """
-    if not reported(state, instrument):
+    if confirmed_mismatch(state, instrument) is None:
         return
 
     for order in list(instrument.orders.values()):
-        order.is_triggered = order.is_triggered and bool(order.filled)
-        order.passed_at = 0
-        if order.role == "entry" and instrument.placed(order):
+        if order.filled == ZERO:
+            order.is_triggered = False
+        order.level_reached_at = 0
+        if order.role == "entry" and instrument.placements_of(order):
             order.cancel_reason = order.cancel_reason or HALTED
-        elif order.request.replaces and not (order.is_accepted or instrument.placed(order)):
-            end(state, order, OrderRejected, HALTED)
+        elif order.request.replaces and not (order.is_accepted or instrument.placements_of(order)):
+            log.end_order(state, order, OrderRejected, HALTED)
 
 
-def tasks(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
-    """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait.
+def calls_while_blocked(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
+    """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait."""
+    is_halted = confirmed_mismatch(state, instrument) is not None
 
-    A stop is canceled if the shares are gone, so that it could only open a new position.
-    """
-    is_halted = reported(state, instrument) is not None
-    would_open = is_halted and not (
-        instrument.market.has_harmless_stops or covered(instrument.position, instrument.held)
-    )
+    # If the shares are gone, a stop could only open a new position, unless the venue prevents that.
+    are_shares_gone = is_halted and backed_quantity(instrument.position, instrument.account_holding) == ZERO
+    could_open_position = are_shares_gone and not instrument.market.has_harmless_stops
 
     calls = []
-    for placed in instrument.live.values():
-        has_doubtful_terms = is_halted and (placed.order.is_limit_exit or placed.is_in_auction)
-        is_unwanted_entry = placed.order.role == "entry" and not placed.order.is_wanted
-        if placed.status == "canceling" or would_open or has_doubtful_terms or is_unwanted_entry:
-            calls.append(VenueCall(Rank.CANCEL, placed))
+    for placement in instrument.working_placements.values():
+        may_be_in_old_shares = is_halted and (placement.order.is_limit_exit or placement.is_in_auction)
+        is_unwanted_entry = placement.order.role == "entry" and not placement.order.is_wanted
+        if placement.status == "canceling" or could_open_position or may_be_in_old_shares or is_unwanted_entry:
+            calls.append(VenueCall(Priority.CANCEL, placement))
 
-    if instrument.count == "due":
-        calls.append(VenueCall(Rank.CLARIFY, ReadHoldings(), state.now))
+    if instrument.share_count_status == "due":
+        calls.append(VenueCall(Priority.CLARIFY, ReadHoldings(), state.now))
     return calls
 
 
-def difference(instrument: TradedInstrument) -> VenueMismatch:
-    """Describe a mismatch between the broker's share count and the book's, with advice on how to resolve it.
-
-    Extra shares in a long position only understate equity, so other instruments keep trading. Any other mismatch halts
-    the whole book, because entries are sized by equity.
-    """
-    owners = f" (of which {plain(instrument.other)} were not the book's)" if instrument.other else ""
-    stops = ", ".join(terms_of(order) for order in instrument.listing if order.trigger_price)
-    protection = f"the stop to {stops}" if stops else "NO STOP"
-    text = (
-        f"the book holds {plain(instrument.position)}, the venue {plain(instrument.held)}{owners}, with {protection};"
-        " it is halted, because this may be a split or another corporate action"
+def describe_mismatch(instrument: TradedInstrument) -> VenueMismatch:
+    """Describe a mismatch between the broker's share count and the book's, with advice on how to resolve it."""
+    owner_text = (
+        f" (of which {plain(instrument.owner_holding)} were not the book's)" if instrument.owner_holding else ""
     )
-    is_understated = ZERO < instrument.position < instrument.held - instrument.other
-    return VenueMismatch("position", instrument.market.instrument, text, WAY_OUT, halts=not is_understated)
+    stops = ", ".join(describe_order(report) for report in instrument.venue_open_orders if report.trigger_price)
+    stop_text = f"the stop to {stops}" if stops else "NO STOP"
+    text = (
+        f"the book holds {plain(instrument.position)}, the venue {plain(instrument.account_holding)}{owner_text},"
+        f" with {stop_text}; it is halted, because this may be a split or another corporate action"
+    )
+
+    # Extra shares in a long position only understate equity, so other instruments keep trading. Any other mismatch
+    # halts the whole book, because entries are sized by equity.
+    is_understated = ZERO < instrument.position < instrument.account_holding - instrument.owner_holding
+    return VenueMismatch("position", instrument.market.instrument, text, HALT_ADVICE, halts=not is_understated)

@@ -18,310 +18,359 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.executor import entries, log, protection, reports, trades
+from quorum.agents.executor import entries, log, protection, reports, stop_slices, trades
+from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
+from quorum.agents.executor.constants import POLL_NS, READ_OVERLAP_NS, SEND_WITHIN_NS
+from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
-from quorum.agents.executor.state import (
-    MAX_FAILURES,
-    OVERLAP_NS,
-    POLL_NS,
-    SEND_WITHIN_NS,
-    CallBackoff,
-    ExecutorState,
-    RequestedOrder,
-    TradedInstrument,
-    sealed,
-    series_of,
-)
-from quorum.agents.executor.tasks import PlannedOrder, Rank, VenueCall
+from quorum.agents.executor.orders import RequestedOrder, is_order_of_book, series_of
+from quorum.agents.executor.protective_orders import active_protective_orders, lacks_stop
+from quorum.agents.executor.state import ExecutorState
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.money import to_tick
+from quorum.ledger.money import ZERO, to_tick
 from quorum.ledger.triggers import level_of
 from quorum.schemas.venue import OrderReport, Placement
 
 # Without the log
 
 
-def is_needed(state: ExecutorState) -> bool:
+def must_work_without_log(state: ExecutorState) -> bool:
     """Return whether the executor must keep working during an outage of the log, because a position may need a stop."""
+    # Where no stop can be placed without the log, the work is to cancel the entries that would need one.
     return any(
-        _may_lack_stop(instrument) if _may_place(instrument) else entries.exposed(instrument)
+        _may_need_stop(instrument) if _may_place_stops(instrument) else entries.entries_needing_stop(instrument)
         for instrument in state.instruments.values()
     )
 
 
-def _may_place(instrument: TradedInstrument) -> bool:
-    return instrument.takes_unlogged_stops or (instrument.market.has_fence and instrument.market.status == "trading")
+def _may_place_stops(instrument: TradedInstrument) -> bool:
+    """Return whether stops may be placed without the log: a duplicate is harmless, or the broker prevents one."""
+    return instrument.can_stops_only_close_book or (
+        instrument.market.has_fence and instrument.market.status == "trading"
+    )
 
 
-def cut_off(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Command]) -> ExecutorState:
-    """Prepare a copy of the executor's state for placing stops while the log cannot be written.
+def _may_need_stop(instrument: TradedInstrument) -> bool:
+    """Return whether a stop is missing, or may soon be: an entry is open, or an order is in flight or in doubt."""
+    placements = instrument.working_placements.values()
+    may_change = any(placement.order.role == "entry" or not placement.is_open_and_booked for placement in placements)
+    return may_change or lacks_stop(instrument)
+
+
+def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Command]) -> ExecutorState:
+    """Prepare a copy of the executor's state for placing stops while the log cannot be written, and return it.
 
     `unsent` are the venue calls that still wait for the log. `sent` are those made by an earlier copy that crashed.
     """
-    copy.cut_off_at = copy.now
-    copy.turn += 1  # no earlier answer counts as the latest
+    copy.log_outage_since = copy.now
+    copy.answer_number += 1  # no earlier answer counts as the latest
 
     # An order that still waits for the log is not at the venue, unless it has been sent before.
-    for placement in (each for command in unsent if isinstance(command, Place) for each in command.placements):
-        live = copy.instruments[placement.instrument].live
-        if not live[placement.id].is_repeated:
-            del live[placement.id]
+    for params in _orders_in(unsent):
+        working = copy.instruments[params.instrument].working_placements
+        if not working[params.id].is_resent:
+            del working[params.id]
 
     for instrument in copy.instruments.values():
-        instrument.is_contested = False
-        instrument.bygone = {}
-    suspect(copy, sent)
+        instrument.has_outside_activity = False
+        instrument.final_search_at_by_stop = {}
+    start_search(copy, sent)
     return copy
 
 
-def own_series(state: ExecutorState, instrument: TradedInstrument, stop: RequestedOrder) -> str:
-    """Return this executor's own prefix for the client ids of stops that it places while the log cannot be written."""
-    return stop.series(0 if stop.request.protects and stop.lot not in instrument.inherited else state.started_at)
+def _orders_in(commands: Sequence[Command]) -> list[Placement]:
+    """Return the new orders that these commands send."""
+    return [params for command in commands if isinstance(command, Place) for params in command.placements]
 
 
-def _may_lack_stop(instrument: TradedInstrument) -> bool:
-    is_moving = any(placed.order.role == "entry" or not placed.is_steady for placed in instrument.live.values())
-    return is_moving or protection.lacks_stop(instrument)
+def series_of_this_executor(instrument: TradedInstrument, stop: RequestedOrder, started_at: int) -> str:
+    """Return this executor's prefix for the client ids of a stop that it places while the log cannot be written."""
+    has_placed_entry = bool(stop.request.protects) and stop.lot_id not in instrument.inherited_lot_ids
+    return stop.unlogged_series(0 if has_placed_entry else started_at)
 
 
-def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
-    """Yield the venue calls that keep positions protected by stops while the log cannot be written.
+def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
+    """Yield the venue calls that keep positions protected by stops while the log cannot be written."""
+    # An entry that blocks a stop is canceled, where a duplicate stop could do no harm.
+    if instrument.can_stops_only_close_book:
+        yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_blocking_close(instrument))
 
-    Open orders and trades are read just before each change. An entry is canceled if it blocks a stop, or if its fills
-    might get no stop during a long outage or a shutdown.
-    """
-    if instrument.takes_unlogged_stops:  # a duplicate stop could do no harm here
-        yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.in_the_way(instrument))
-
-    is_overdue = not instrument.takes_unlogged_stops and state.now >= state.cut_off_at + POLL_NS
-    if instrument.is_listed and (is_overdue or state.is_stopping):
-        yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.exposed(instrument))
+    # Elsewhere, an entry's fills might get no stop during a long outage. During a shutdown that is so anywhere.
+    is_risky = not instrument.can_stops_only_close_book and state.now >= state.log_outage_since + POLL_NS
+    if instrument.is_listed and (is_risky or state.is_stopping):
+        yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_needing_stop(instrument))
 
     # No stop is placed until the search for earlier unlogged ones is over, or while a split is suspected.
-    if _may_place(instrument) and not instrument.unsought() and instrument.count != "differs":
+    may_be_split = instrument.share_count_status == "differs"
+    if _may_place_stops(instrument) and not instrument.stops_to_search_for() and not may_be_split:
         yield from _stop_calls(state, instrument)
 
 
 def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the calls that place and resize stops without the log, if the position is known and nobody else acts."""
-    instrument.is_contested |= any(not instrument.known(order.id) for order in instrument.forgotten or ())
-    is_in_doubt = instrument.is_stale or instrument.unbooked or instrument.actions or instrument.releases
-    if instrument.is_contested or is_in_doubt or not instrument.may_close:
+    # An open order of the book's that this copy does not track is the work of another executor.
+    untracked = instrument.orders_missing_from_log or ()
+    instrument.has_outside_activity |= any(instrument.find_placement(report.id) is None for report in untracked)
+    is_position_in_doubt = instrument.is_position_stale or instrument.unbooked_trades or not instrument.is_safe_to_close
+    has_pending_change = instrument.pending_actions or instrument.pending_write_offs
+    if instrument.has_outside_activity or is_position_in_doubt or has_pending_change:
         return
 
     # If a stop has left the list of open orders, another executor may have canceled it and used the next id.
-    resting = (placed for placed in instrument.live.values() if placed.order.role == "stop" and placed.status == "open")
-    if any(placed.unlisted_at for placed in resting):
+    stops = (placement for placement in instrument.working_placements.values() if placement.order.role == "stop")
+    if any(stop.status == "open" and stop.absent_from_open_orders_since != 0 for stop in stops):
         return
 
     # A closing order gets some time before the stop returns, or no exit would get past a log that is slow.
-    is_closing = any(
-        order.is_market_exit or order.is_triggered or order.passed_at for order in instrument.orders.values()
-    )
-    if is_closing and state.now <= state.cut_off_at + SEND_WITHIN_NS:
+    orders = instrument.orders.values()
+    is_closing = any(order.is_market_exit or order.is_triggered or order.level_reached_at != 0 for order in orders)
+    if is_closing and state.now <= state.log_outage_since + SEND_WITHIN_NS:
         return
 
-    protection.keep_stops(instrument)
-    for protector in protection.protectors(instrument):
-        stop = protector.order
-        series = own_series(state, instrument, stop)
-        if stop.role != "stop" or not _free_next_id(state, instrument, stop, series):
+    protection.keep_last_stops(instrument)
+    for protective in active_protective_orders(instrument):
+        stop = protective.order
+        if stop.role != "stop":
             continue
-        if instrument.takes_unlogged_stops and not is_closing:
-            canceling = (placed for placed in instrument.placed(stop) if placed.status == "canceling")
-            yield from (VenueCall(Rank.CANCEL, placed) for placed in canceling)
+        series = series_of_this_executor(instrument, stop, state.started_at)
+        _skip_id_of_lost_stop(state.book, instrument, stop, series)
+        if stop.next_unlogged_id(state.book, series) in instrument.working_placements:  # its outcome is not known yet
+            continue
+        if instrument.can_stops_only_close_book and not is_closing:
+            canceling = (placement for placement in instrument.placements_of(stop) if placement.status == "canceling")
+            yield from (VenueCall(Priority.CANCEL, placement) for placement in canceling)
 
         # Where a duplicate stop could do harm, stops are only added, and only in the first series.
-        for task in protection.rest(state, instrument, protector, []):
-            if instrument.takes_unlogged_stops or (task.rank is Rank.PROTECT and series == stop.series()):
-                yield task._replace(what=_next_read(state, instrument) or task.what)
+        for call in stop_slices.resting_stop_calls(state, instrument, protective, []):
+            is_addition_in_first_series = call.priority is Priority.PROTECT and series == stop.unlogged_series()
+            if instrument.can_stops_only_close_book or is_addition_in_first_series:
+                yield call._replace(payload=_read_before_change(instrument, state.answer_number) or call.payload)
 
 
-def _free_next_id(state: ExecutorState, instrument: TradedInstrument, stop: RequestedOrder, series: str) -> bool:
-    """Pass over the id of a stop that may be lost, if it may be repeated. Return whether the next id is free."""
-    last = instrument.live.get(stop.unlogged_id(state.book, series))
-    if last and last.may_be_lost and instrument.may_repeat_stop and instrument.takes_unlogged_stops:
-        instrument.pass_over(state.book, last)
-    return stop.unlogged_id(state.book, series) not in instrument.live
+def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: RequestedOrder, series: str) -> None:
+    """Move on to the next id of a series if the stop with the current one may be lost, and a duplicate is harmless."""
+    current = instrument.working_placements.get(stop.next_unlogged_id(book, series))
+    if (
+        current
+        and current.is_possibly_lost_stop
+        and instrument.may_repeat_stop
+        and instrument.can_stops_only_close_book
+    ):
+        instrument.use_up_unlogged_id(book, current)
 
 
-def _next_read(state: ExecutorState, instrument: TradedInstrument) -> Command | None:
-    """Return the read that may show another executor's order. Trades come last, since it may fill in between."""
-    if instrument.listed_turn == state.turn:
-        return ReadTrades(instrument.market.instrument, instrument.trades_until - OVERLAP_NS)
-    were_both_just_read = instrument.listed_turn + 1 == instrument.traded_turn == state.turn
-    return None if were_both_just_read else ReadOrders(instrument.market.instrument)
+def _read_before_change(instrument: TradedInstrument, latest_answer_number: int) -> Command | None:
+    """Return the read that must come before a change without the log, or None if the last two answers were those reads.
+
+    Open orders and trades may show another executor's order. Trades come last, since that order may fill in between.
+    """
+    instrument_id = instrument.market.instrument
+    if instrument.orders_answer_number == latest_answer_number:
+        return ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS)
+    were_both_just_read = instrument.orders_answer_number + 1 == instrument.trades_answer_number == latest_answer_number
+    return None if were_both_just_read else ReadOrders(instrument_id)
 
 
 # Finding them
 
 
-def suspect(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
+def start_search(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
     """Schedule a search of the venue for orders that were sent but never logged.
 
-    `sent` has those known to this process.
+    `sent` has the commands that this process has itself given without the log.
     """
-    for placement in (each for command in sent if isinstance(command, Place) for each in command.placements):
-        instrument = state.instruments[placement.instrument]
-        if not instrument.known(placement.id):
-            instrument.unrecorded[placement.id] = placement
+    for params in _orders_in(sent):
+        instrument = state.instruments[params.instrument]
+        if instrument.find_placement(params.id) is None:
+            instrument.stops_sent_without_log[params.id] = params
 
     for instrument in state.instruments.values():
-        for placed in instrument.live.values():  # a cancel may be under way
-            placed.amendment = None
-        instrument.seek()
-        instrument.doubt()
-        instrument.orders_at = 0
+        for placement in instrument.working_placements.values():
+            placement.pending_amendment = None  # a cancel may be under way
+        instrument.schedule_stop_search()
+        instrument.mark_position_stale()
+        instrument.next_orders_read_at = 0
 
 
-def follow_up(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Search the venue once more for unlogged copies of a stop order that has ended.
+def advance_final_searches(instrument: TradedInstrument, now: int) -> None:
+    """Start the last search for unlogged copies of each ended stop when that is due, and drop the finished searches.
 
     A stop from an earlier executor may appear late, and would then close the next position.
     """
-    # `bygone` has the time of each stop's last search, or `NEVER` once that has begun.
-    for stop, due in list(instrument.bygone.items()):
-        if due <= state.now:
-            instrument.bygone[stop] = NEVER
-            instrument.orders_at = 0
-            stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged)))
-        elif due == NEVER and not stop.unsought:
-            del instrument.bygone[stop]
+    for stop, search_at in list(instrument.final_search_at_by_stop.items()):
+        has_started = search_at == NEVER
+        if search_at <= now:
+            instrument.final_search_at_by_stop[stop] = NEVER
+            instrument.next_orders_read_at = 0
+            stop.series_to_search = list(dict.fromkeys((stop.unlogged_series(), *stop.used_ids_by_series)))
+        elif has_started and not stop.series_to_search:
+            del instrument.final_search_at_by_stop[stop]
 
 
-def lookups(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
+def search_commands(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
     """Yield the venue queries that look for stops placed during an outage of the log, by trying each next client id."""
-    if not (instrument.orders_at or state.cut_off_at) and instrument.unsought():  # the list shows how far to search
+    # The list of open orders comes first, because its ids show how far to search.
+    must_read_orders = instrument.next_orders_read_at == 0 and state.log_outage_since == 0
+    if must_read_orders and instrument.stops_to_search_for():
         yield ReadOrders(instrument.market.instrument)
 
-    for name, order in _sought(state, instrument).items():
-        request = order.request
+    for client_id, stop in _stops_by_next_id(state.book, instrument).items():
+        request = stop.request
         yield Find(
             Placement(
-                id=name,
+                id=client_id,
                 instrument=request.instrument,
                 side=request.side,
                 order_type="stop",
                 quantity=request.quantity,
-                trigger_price=_known_trigger(instrument, order),
+                trigger_price=_best_known_trigger(instrument, stop),
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )
 
 
-def sought_from(state: ExecutorState, instrument: TradedInstrument) -> int:
-    """Return when the search for unlogged stops may start, in ns; 0 for at once.
+def search_starts_at(state: ExecutorState, instrument: TradedInstrument) -> int:
+    """Return when the search for unlogged stops may start; 0 for at once.
 
     At a broker, an earlier executor could still place a stop for its own entries just after this one has started.
     """
-    may_race = instrument.market.has_fence and any(stop.lot in instrument.inherited for stop in instrument.unsought())
-    return state.started_at + SEND_WITHIN_NS if may_race and not state.is_read_only else 0
+    if not instrument.market.has_fence or state.is_read_only:
+        return 0
+    has_inherited_stop = any(stop.lot_id in instrument.inherited_lot_ids for stop in instrument.stops_to_search_for())
+    return state.started_at + SEND_WITHIN_NS if has_inherited_stop else 0
 
 
-def _sought(state: ExecutorState, instrument: TradedInstrument) -> dict[str, RequestedOrder]:
-    return {stop.unlogged_id(state.book, series): stop for stop in instrument.unsought() for series in stop.unsought}
+def _stops_by_next_id(book: str, instrument: TradedInstrument) -> dict[str, RequestedOrder]:
+    """Return the stops that are searched for, by the client order ids that are to be looked up next."""
+    stops = instrument.stops_to_search_for()
+    return {stop.next_unlogged_id(book, series): stop for stop in stops for series in stop.series_to_search}
 
 
-def _known_trigger(instrument: TradedInstrument, stop: RequestedOrder) -> Decimal:
-    """Return a stop's trigger, or one tick if that can no longer be known."""
-    tick = instrument.market.tick_size
-    lot = instrument.lots.get(stop.lot)
-    earlier = (each.placement.trigger_price for each in instrument.past.values() if each.order is stop)
-    level = level_of(stop.request, lot.first_price if lot else None, tick) or next(filter(None, earlier), tick)
-    return to_tick(level, tick)
+def _best_known_trigger(instrument: TradedInstrument, stop: RequestedOrder) -> Decimal:
+    """Return a stop's trigger price: from its request, else from an earlier placement, else one tick as a stand-in."""
+    tick_size = instrument.market.tick_size
+    lot = instrument.lots.get(stop.lot_id)
+    level = level_of(stop.request, lot.first_fill_price if lot else None, tick_size)
+
+    # A stop at a distance from its entry's fill has no level once that lot is gone.
+    if not level:
+        earlier = (placement.params for placement in instrument.ended_placements.values() if placement.order is stop)
+        level = next((params.trigger_price for params in earlier if params.trigger_price), tick_size)
+    return to_tick(level, tick_size)
 
 
-def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | None) -> None:
+def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | None) -> None:
     """Handle the result of a lookup. If it was a search for a stop that the log lacks, record that stop first."""
-    instrument = state.instruments[placement.instrument]
-    if order := _sought(state, instrument).get(placement.id):
-        sent_by_us = instrument.unrecorded.pop(placement.id, None)
-        series = series_of(placement.id)
-        placement = sent_by_us or placement
+    instrument = state.instruments[params.instrument]
+    stop = _stops_by_next_id(state.book, instrument).get(params.id)
+    if stop:
+        sent_params = instrument.stops_sent_without_log.pop(params.id, None)
+        params = sent_params or params
+        _advance_search(state, instrument, stop, params, report, was_sent_by_us=sent_params is not None)
 
-        # Venues forget canceled orders, so this id or a higher one, seen anywhere, also proves that the stop existed.
-        names = (*instrument.client_ids.values(), *instrument.unrecorded)
-        is_used = any(series_of(name) == series and name >= placement.id for name in names)
-        known = instrument.known(placement.id)
-        is_new = bool(listed or is_used or sent_by_us) and not known
+        # A stop that the venue lists as rejected has used up its id, so it must not be dropped as if it never existed.
+        if report is not None and report.status == "rejected":
+            report = replace(report, status="expired")
 
-        if known and known.order is order and instrument.market.has_harmless_stops and not state.cut_off_at:
-            instrument.pass_over(state.book, known)  # it may have been repeated under the next id
-        elif listed is None and not is_new:  # the series ends here
-            order.unsought.remove(series)
-
-        # The stop is logged now, as if it were just being sent. The report below then gives it its status.
-        if is_new:
-            quantity = listed.quantity if listed and listed.quantity else placement.quantity
-            draft = PlannedOrder(order, "stop", quantity, trigger_price=placement.trigger_price)
-            log.start(state, draft, placement.id, placement.send_by)
-            if state.cut_off_at and not sent_by_us:  # once another's stop is canceled, nothing may lead the log to it
-                instrument.live[placement.id].cancel_at = NEVER
-            if listed is None and is_used:
-                log.signal(state, instrument.live[placement.id], "absent", reason="the venue does not know the order")
-
-            instrument.forgotten = instrument.forgotten and [
-                each for each in instrument.forgotten if each.id != placement.id
-            ]
-            instrument.adopted_at = state.now
-            instrument.doubt()
-            for placed in instrument.live.values():  # it may have replaced one of them
-                placed.find_at = 0
-
-        if listed is not None and listed.status == "rejected":  # its id is used up, unlike that of a refused request
-            listed = replace(listed, status="expired")
-
-    if instrument.known(placement.id):
-        reports.on_found(state, placement, listed)
+    if instrument.find_placement(params.id):
+        reports.on_lookup(state, params, report)
 
 
-def on_open_orders(state: ExecutorState, instrument: TradedInstrument, listing: Sequence[OrderReport]) -> None:
-    """Process the venue's list of open orders, and log any stops in it that were placed during an outage of the log."""
-    for listed in listing:
-        if listed.quantity and not instrument.known(listed.id) and sealed(state.book, listed.id) == listed.id:
-            _record_unexpected(state, instrument, listed)
-    reports.on_open_orders(state, instrument, listing)
+def _advance_search(
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    stop: RequestedOrder,
+    params: Placement,
+    report: OrderReport | None,
+    *,
+    was_sent_by_us: bool,
+) -> None:
+    """Apply the lookup of one numbered id for a stop from an outage of the log: log that stop, or end the search.
 
-    # A stop that is in the list needs no lookup of its own.
-    for listed in sorted(instrument.forgotten or (), key=lambda each: each.id):  # a series' ids sort by their number
-        for lookup in list(lookups(state, instrument)):
-            if isinstance(lookup, Find) and lookup.placement.id == listed.id:
-                on_found(state, lookup.placement, listed)
+    `report` is None if the venue does not know the id.
+    """
+    # Venues forget canceled orders, so this id or a higher one, seen anywhere, also proves that the stop existed.
+    series = series_of(params.id)
+    observed_ids = (*instrument.client_id_by_venue_id.values(), *instrument.stops_sent_without_log)
+    is_id_used = any(series_of(client_id) == series and client_id >= params.id for client_id in observed_ids)
+    tracked = instrument.find_placement(params.id)
+    is_new = tracked is None and (report is not None or is_id_used or was_sent_by_us)
 
-
-def _record_unexpected(state: ExecutorState, instrument: TradedInstrument, listed: OrderReport) -> None:
-    """Record an attached stop before its entry is seen to be filled, or an unlogged one whose order has ended."""
-    for entry in (*instrument.live.values(), *instrument.past.values()):
-        if entry.placement.stop_id == listed.id:
-            trades.record_attached(state, instrument, entry, listed.quantity)
-            instrument.adopted_at = state.now
-            instrument.doubt()
-
-    if state.cut_off_at:  # the stop of an ended order is recorded only once the log is back
+    is_log_down = state.log_outage_since != 0
+    if tracked and tracked.order is stop and instrument.market.has_harmless_stops and not is_log_down:
+        instrument.use_up_unlogged_id(state.book, tracked)  # it may have been repeated under the next id
+    elif report is None and not is_new:  # the series ends here
+        stop.series_to_search.remove(series)
+    if not is_new:
         return
-    for order in instrument.ended_stops.values():
-        if order.is_unlogged(listed.id):
-            trigger = listed.trigger_price or _known_trigger(instrument, order)
-            draft = PlannedOrder(order, "stop", listed.quantity, trigger_price=trigger)
-            log.start(state, draft, listed.id, order.request.observed_at)
+
+    # The stop is logged now, as if it were just being sent. The venue's report then gives it its status.
+    quantity = report.quantity if report and report.quantity else params.quantity
+    planned = PlannedOrder(stop, "stop", quantity, trigger_price=params.trigger_price)
+    log.start_placement(state, planned, params.id, params.send_by)
+    placement = instrument.working_placements[params.id]
+    if is_log_down and not was_sent_by_us:  # once another executor's stop is canceled, nothing may lead the log to it
+        placement.next_cancel_at = NEVER
+    if report is None and is_id_used:
+        log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
+
+    missing_from_log = instrument.orders_missing_from_log
+    if missing_from_log:
+        instrument.orders_missing_from_log = [missing for missing in missing_from_log if missing.id != params.id]
+    instrument.stop_adopted_at = state.now
+    instrument.mark_position_stale()
+    for working in instrument.working_placements.values():  # the stop may have replaced one of them
+        working.next_lookup_at = 0
 
 
-def is_catching_up(state: ExecutorState, instrument: TradedInstrument) -> bool:
+def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orders: Sequence[OrderReport]) -> None:
+    """Process the venue's list of open orders, and log any stops in it that were placed during an outage of the log."""
+    for report in open_orders:
+        is_untracked = report.quantity != ZERO and instrument.find_placement(report.id) is None
+        if is_untracked and is_order_of_book(state.book, report.id):
+            _adopt_unexpected_stop(state, instrument, report)
+    reports.on_open_orders(state, instrument, open_orders)
+
+    # A stop that is in the list needs no lookup of its own. The ids of a series sort by their number.
+    for report in sorted(instrument.orders_missing_from_log or (), key=lambda report: report.id):
+        for command in list(search_commands(state, instrument)):
+            if isinstance(command, Find) and command.placement.id == report.id:
+                on_lookup(state, command.placement, report)
+
+
+def _adopt_unexpected_stop(state: ExecutorState, instrument: TradedInstrument, report: OrderReport) -> None:
+    """Log an open stop of the book's that no search would find, so that it is tracked."""
+    # It may be attached to an entry whose fill has not been read yet.
+    for entry in (*instrument.working_placements.values(), *instrument.ended_placements.values()):
+        if entry.params.stop_id == report.id:
+            trades.track_attached_stop(state, instrument, entry, report.quantity)
+            instrument.stop_adopted_at = state.now
+            instrument.mark_position_stale()
+
+    # Or it was placed without the log, for a stop order that has ended since. That is recorded once the log is back.
+    if state.log_outage_since != 0:
+        return
+    for stop in instrument.ended_stops.values():
+        if stop.matches_unlogged_id(report.id):
+            trigger_price = report.trigger_price or _best_known_trigger(instrument, stop)
+            planned = PlannedOrder(stop, "stop", report.quantity, trigger_price=trigger_price)
+            log.start_placement(state, planned, report.id, stop.request.observed_at)
+
+
+def must_wait_for_search(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether orders must stay unchanged while stops from an outage of the log are still being searched for.
 
     Acting earlier could place a stop twice, or cancel one before its fill is booked.
     """
     # Lookups that keep failing hold nothing up, except at a broker, where a recent list of orders must stand in.
-    backoffs = (state.backoffs.get((Find, name), CallBackoff()) for name in _sought(state, instrument))
-    lacks_recent_list = instrument.market.has_fence and instrument.orders_at <= state.now
-    if any(lacks_recent_list or each.failures < MAX_FAILURES for each in backoffs):
+    lacks_recent_list = instrument.market.has_fence and instrument.next_orders_read_at <= state.now
+    client_ids = _stops_by_next_id(state.book, instrument)
+    if any(lacks_recent_list or not state.keeps_failing(Find, client_id) for client_id in client_ids):
         return True
 
     # After a stop has been found, the trades are read and the other orders are looked up, for a limited time.
-    if state.now >= instrument.adopted_at + POLL_NS:
+    if state.now >= instrument.stop_adopted_at + POLL_NS:
         return False
-    return (
-        instrument.is_stale
-        or bool(instrument.unbooked)
-        or not all(placed.find_at for placed in instrument.live.values())
-    )
+    if instrument.is_position_stale or instrument.unbooked_trades:
+        return True
+    return any(placement.next_lookup_at == 0 for placement in instrument.working_placements.values())

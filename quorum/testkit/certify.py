@@ -8,8 +8,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Placed, TradedInstrument
+from quorum.agents.executor.orders import TrackedPlacement
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.account import AccountSettings
@@ -110,8 +111,11 @@ class Checklist:
         state = self._driver.state
         since = self._clock()
         self._sleep(1)
-        state.reconcile_at = 0
-        self._until("agreement", lambda: state.reconciled_at > since and self._inst.opened_at and not state.differences)
+        state.next_reconcile_at = 0
+        self._until(
+            "agreement",
+            lambda: state.reconciled_at > since and self._inst.first_agreed_at and not state.rounds_by_mismatch,
+        )
 
     def _add_up(self) -> None:
         """Compare the balance to half the fees. A reconciliation tolerates more than such small orders can differ."""
@@ -119,14 +123,14 @@ class Checklist:
         fills = [each for each in self._events if isinstance(each, OrderFilled)]
         quote = self._inst.market.quote
         actual = self._venue.holdings().balances.get(quote, Decimal(0))
-        expected = self._driver.state.balance or Decimal(0)
+        expected = self._driver.state.expected_balance or Decimal(0)
         fees = sum((abs(each.fee) for each in fills), Decimal(0))
         if abs(actual - expected) > max(fees / 2, Decimal("0.01")):
             raise VenueError(f"the balance is {actual} {quote}, but the trades lead to {expected}")
 
     def _rest(self) -> None:
         self._order("entry", "buy", "limit", limit_price=self._below(FAR / 2))
-        self._until("resting order", lambda: self._inst.live and self._is_listed())
+        self._until("resting order", lambda: self._inst.working_placements and self._is_listed())
         self._flatten()
 
     def _enter(self, side: str = "buy") -> None:
@@ -137,14 +141,16 @@ class Checklist:
         self._until("stop", lambda: (self._stops() or not self._inst.market.has_stops) and self._is_listed())
 
     def _restart(self) -> None:
-        before = set(self._inst.live)
+        before = set(self._inst.working_placements)
         self._driver = Driver(self._book, self._account, self._venue, self, self._clock)
         self._agree()
-        self._until("list of the same orders", lambda: set(self._inst.live) <= before and self._is_listed())
+        self._until(
+            "list of the same orders", lambda: set(self._inst.working_placements) <= before and self._is_listed()
+        )
 
     def _lose_stop(self) -> None:
         lost = self._stops()[0]
-        self._venue.cancel(lost.placement, lost.venue_orders[-1])
+        self._venue.cancel(lost.params, lost.venue_order_ids[-1])
         self._until("new stop", lambda: self._stops() and lost not in self._stops() and self._is_listed())
 
     def _short(self) -> None:
@@ -163,15 +169,19 @@ class Checklist:
             self._sleep(5)
         self._restart()
         self._flatten()
-        has_traded = any(each.booked and each.placement.trigger_price for each in self._inst.past.values())
+        has_traded = any(
+            each.booked_quantity and each.params.trigger_price for each in self._inst.ended_placements.values()
+        )
         return "" if has_traded else f"NOT SEEN: the price reached no resting stop within {TRIGGER_S} s; try again"
 
     def _look_up(self) -> None:
-        for placed in self._inst.past.values():
-            found = self._venue.find(placed.placement)
-            if (found.filled if found else 0) != placed.booked:
-                raise VenueError(f"order {placed.placement.id} has traded {placed.booked}, but a lookup gives {found}")
-            if found := self._venue.find(replace(placed.placement, id=secrets.token_hex(16))):
+        for placed in self._inst.ended_placements.values():
+            found = self._venue.find(placed.params)
+            if (found.filled if found else 0) != placed.booked_quantity:
+                raise VenueError(
+                    f"order {placed.params.id} has traded {placed.booked_quantity}, but a lookup gives {found}"
+                )
+            if found := self._venue.find(replace(placed.params, id=secrets.token_hex(16))):
                 raise VenueError(f"a lookup of an order that was never sent gives {found}")
 
     def _flatten(self, *, is_strict: bool = True) -> None:
@@ -193,7 +203,7 @@ class Checklist:
                 if isinstance(event, DifferenceFound | OrderRejected):
                     raise VenueError(event.text if isinstance(event, DifferenceFound) else event.reason)
             if not is_busy:
-                if self._inst.is_steady and is_done():
+                if self._inst.is_up_to_date and is_done():
                     return
                 self._sleep(0.5)
         raise VenueError(f"no {what} within {PATIENCE_S} s. {self._driver.failure}".strip())
@@ -202,11 +212,15 @@ class Checklist:
     def _inst(self) -> TradedInstrument:
         return self._driver.state.instruments[self._key]
 
-    def _stops(self) -> list[Placed]:
-        return [each for each in self._inst.live.values() if each.placement.trigger_price and each.status == "open"]
+    def _stops(self) -> list[TrackedPlacement]:
+        return [
+            each
+            for each in self._inst.working_placements.values()
+            if each.params.trigger_price and each.status == "open"
+        ]
 
     def _is_listed(self) -> bool:
-        return {each.id for each in self._venue.open_orders(self._key)} == set(self._inst.live)
+        return {each.id for each in self._venue.open_orders(self._key)} == set(self._inst.working_placements)
 
     def _below(self, share: Decimal) -> Decimal:
         tick = self._inst.market.tick_size

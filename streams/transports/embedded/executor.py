@@ -8,10 +8,10 @@ from copy import deepcopy
 from itertools import chain
 from typing import NamedTuple
 
-from quorum.agents.executor.core import replayed
+from quorum.agents.executor.core import replay_log
 from quorum.agents.executor.messages import Halt
 from quorum.agents.executor.state import ExecutorState
-from quorum.agents.executor.trades import forget_booked
+from quorum.agents.executor.trades import forget_old_event_ids
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -98,12 +98,12 @@ class DriverLog:
         events = self.read()
         applied_ids = dict.fromkeys(replay.applied_ids)
         self._events_since_cached = 0
-        replayed(state, events, applied_ids)
+        replay_log(state, events, applied_ids)
 
         # Only a long replay is worth caching. Booked trades and old ids are dropped, so the cache does not grow.
         if len(events) >= SAVE_EVERY_EVENTS:
             for instrument in state.instruments.values():
-                forget_booked(instrument)
+                forget_old_event_ids(instrument)
             recent_ids = list(applied_ids)[-REMEMBERED_EVENTS:]
             self._cache.save(_CachedReplay(start, state, recent_ids, self._cursor.after))
         return state

@@ -8,8 +8,9 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.executor.core import restore
-from quorum.agents.executor.reconcile import unprotected
-from quorum.agents.executor.state import covered, sealed
+from quorum.agents.executor.instrument import backed_quantity
+from quorum.agents.executor.order_mismatches import unprotected_quantity
+from quorum.agents.executor.orders import is_order_of_book
 from quorum.agents.policy.setting_changes import sharing_refusal
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.connectors.venues.adapter_choice import instruments_at
@@ -175,7 +176,7 @@ def check_holdings(book: Book, venue_name: str, venue: Venue, markets: Iterable[
         orders = venue.open_orders(market.instrument)
 
         # The ids of the book's orders carry a seal, so sealing one again leaves it unchanged.
-        book_order_count = sum(sealed(book.name, order.id) == order.id for order in orders)
+        book_order_count = sum(is_order_of_book(book.name, order.id) for order in orders)
         yield AccountFinding(
             instrument_id,
             "ok",
@@ -185,7 +186,8 @@ def check_holdings(book: Book, venue_name: str, venue: Venue, markets: Iterable[
         # A position that is neither declared nor the book's would be taken for a difference.
         position = holdings.positions.get(instrument_id, Decimal(0))
         is_declared = (
-            abs(position) - covered(account.other_holdings.get(instrument_id, Decimal(0)), position) < market.lot_size
+            abs(position) - backed_quantity(account.other_holdings.get(instrument_id, Decimal(0)), position)
+            < market.lot_size
         )
         advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"
         yield _finding(
@@ -257,7 +259,9 @@ def reconciliation(book: Book, venue_name: str, venue: Venue, event_log: EventLo
 
     remarks = []
     for instrument_id, instrument in state.instruments.items():
-        if (quantity := unprotected(instrument)) and not instrument.has_lost_orders:  # a lost stop may well rest
+        if (
+            quantity := unprotected_quantity(instrument)
+        ) and not instrument.has_lost_orders:  # a lost stop may well rest
             remarks.append(f"warning: no stop rests at the venue for {quantity:f} {instrument_id}")
     remarks += (
         f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}"

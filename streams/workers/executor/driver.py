@@ -13,7 +13,7 @@ from typing import Protocol, runtime_checkable
 
 from quorum.agents.executor import messages as m
 from quorum.agents.executor import unlogged
-from quorum.agents.executor.core import blank, restore, resumed, step, unsafe_to_leave
+from quorum.agents.executor.core import initial_state, restore, resume, step, unsafe_to_leave
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.venues.protocol import IncompleteError, Venue
@@ -84,7 +84,7 @@ class Standby(WorkerService):
             self._state_copy = None
             self.unsent = ()
             if changes:  # the driver must find out at the venue what became of them
-                unlogged.suspect(state, changes)
+                unlogged.start_search(state, changes)
             yield bool(changes)
 
             # If the driver is not back in time, it is held up by the log.
@@ -125,8 +125,10 @@ class Standby(WorkerService):
                 return False
 
             # The standby works on a copy of the state and drops its events, since they cannot be logged.
-            if self._state_copy is None and unlogged.is_needed(self._driver_state):
-                self._state_copy = unlogged.cut_off(deepcopy(self._driver_state), self.unsent, self._unlogged_changes)
+            if self._state_copy is None and unlogged.must_work_without_log(self._driver_state):
+                self._state_copy = unlogged.prepare_for_outage(
+                    deepcopy(self._driver_state), self.unsent, self._unlogged_changes
+                )
             state = self._state_copy
             if state is None:
                 return False
@@ -167,7 +169,7 @@ class Driver:
         with self.standby.venue_lock:
             markets = venue.markets()
         if isinstance(log, CachingLog):
-            self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
+            self.state = resume(log.replayed(initial_state(book, account, venue.instruments, markets)))
         else:
             self.state = restore(book, account, venue.instruments, markets, log.read())
 
@@ -250,7 +252,7 @@ def compare(
         state, events, commands = step(state, m.Tick(now))
         missed_events += events
         if not commands:
-            return list(state.differences), missed_events
+            return list(state.rounds_by_mismatch), missed_events
         for command in commands:
             result = _call(venue, command)
             _, events, _ = step(state, m.VenueAnswer(now, command, result))

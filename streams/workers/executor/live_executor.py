@@ -17,12 +17,13 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from quorum.agents.executor import share_count
+from quorum.agents.executor.constants import RECONCILE_NS
 from quorum.agents.executor.core import unsafe_to_leave
-from quorum.agents.executor.entries import exposed
+from quorum.agents.executor.entries import entries_needing_stop
 from quorum.agents.executor.messages import BookPause, Halt, Kill
-from quorum.agents.executor.protection import blocked_by
-from quorum.agents.executor.reconcile import unfinished
-from quorum.agents.executor.state import RECONCILE_NS, ExecutorState
+from quorum.agents.executor.order_mismatches import describe_unfinished_work
+from quorum.agents.executor.protection import describe_blocking_order
+from quorum.agents.executor.state import ExecutorState
 from quorum.agents.policy.authority import MAX_AGE_NS, Authority
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.connectors.venues.protocol import Venue
@@ -125,7 +126,7 @@ def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> 
     deadline = clock() + WIND_DOWN_NS
     state.is_stopping = True
 
-    entries = [placed.order for instrument in state.instruments.values() for placed in exposed(instrument)]
+    entries = [placed.order for instrument in state.instruments.values() for placed in entries_needing_stop(instrument)]
     for entry in entries:
         log.warning("%s: canceling an entry, which could fill without a stop", entry.request.instrument)
 
@@ -321,7 +322,7 @@ class Executing(WorkerService):
                 if self._report_age_s() >= REPORT_S or has_news:
                     self._report(fenced_log, problem, driver)
                     RECONCILED.labels(book, self._venue_name).set(driver.state.reconciled_at / NS_PER_S)
-                    DIFFERENCES.labels(book, self._venue_name).set(len(driver.state.differences))
+                    DIFFERENCES.labels(book, self._venue_name).set(len(driver.state.rounds_by_mismatch))
 
                 work_and_take_orders(driver, orders)
             wind_down(driver, orders, time.monotonic_ns)
@@ -380,8 +381,8 @@ class Executing(WorkerService):
             inventory = driver.state.inventory
             fields |= {
                 "counted_at": inventory.at,
-                "left": _join_within_limit(inventory.books),
-                "others": _join_within_limit(inventory.others),
+                "left": _join_within_limit(inventory.of_book),
+                "others": _join_within_limit(inventory.of_others),
             }
             self._reported_count_at = inventory.at
         if driver and problem:
@@ -436,8 +437,8 @@ def _problem_of(driver: Driver) -> str:
 
     for instrument_id, instrument in state.instruments.items():
         # While the share count differs, the blocker may be the book's own stop, under a new id.
-        if instrument.orders and instrument.blocker and instrument.count != "differs":
-            obstacle = blocked_by(instrument.blocker)
+        if instrument.orders and instrument.blocking_owner_order and instrument.share_count_status != "differs":
+            obstacle = describe_blocking_order(instrument.blocking_owner_order)
             return f"{instrument_id}: {obstacle}; cancel it at the venue, and the executor carries on"
     return _difference_of(driver) or first_unfinished
 
@@ -445,7 +446,7 @@ def _problem_of(driver: Driver) -> str:
 def _first_unfinished_work(state: ExecutorState) -> str:
     """Return what the executor has failed to get done in the first instrument with such work, or an empty string."""
     for instrument_id, instrument in state.instruments.items():
-        if instrument.orders and instrument.is_listed and (text := unfinished(instrument)):
+        if instrument.orders and instrument.is_listed and (text := describe_unfinished_work(instrument)):
             return f"{instrument_id}: {text}; check it at the venue"
     return ""
 
@@ -454,14 +455,14 @@ def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
     for instrument_id, instrument in state.instruments.items():
-        if share_change := share_count.reported(state, instrument):
+        if share_change := share_count.confirmed_mismatch(state, instrument):
             return f"{instrument_id}: {share_change.text}; see docs/runbook.md#changed-shares"
 
-    for difference in state.differences:
+    for difference in state.rounds_by_mismatch:
         if not difference.halts:
             continue
 
         # Until book and venue have first agreed, a difference counts at once.
-        if difference in state.lasting or not state.instruments[difference.instrument].opened_at:
+        if difference in state.confirmed_mismatches or not state.instruments[difference.instrument].first_agreed_at:
             return f"{difference.instrument}: {difference.text}; run `quorum venue check --reconcile`"
     return ""

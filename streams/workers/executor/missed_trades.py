@@ -14,8 +14,10 @@ from typing import Annotated
 import msgspec
 
 from quorum.agents.executor.core import restore
-from quorum.agents.executor.state import ExecutorState, Placed, TradedInstrument
-from quorum.agents.executor.trades import book_missed, fill_id
+from quorum.agents.executor.instrument import TradedInstrument
+from quorum.agents.executor.orders import TrackedPlacement
+from quorum.agents.executor.state import ExecutorState
+from quorum.agents.executor.trades import book_missed_trade, fill_id
 from quorum.connectors.venues.protocol import Venue
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.order_states import SIGN
@@ -114,7 +116,7 @@ def records_of(
                 continue
             if reason := _why_implausible(trade, instrument, placed, venue, state.now):
                 raise QuorumError(f"trade {trade.trade} {reason}; compare it with the statement")
-            book_missed(state, instrument, _as_report(trade, instrument, placed), placed)
+            book_missed_trade(state, instrument, _as_report(trade, instrument, placed), placed)
         records = [decode(encode(event)) for event in state.outbox]  # raises if a sequencer would refuse one
 
         # With these trades and those that the venue still lists, the book must match the account.
@@ -123,23 +125,23 @@ def records_of(
     return records
 
 
-def _find_placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedInstrument, Placed]:
+def _find_placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedInstrument, TrackedPlacement]:
     """Return the instrument and the placement that a trade's order id names. Raises QuorumError unless there is one."""
     recent = [
         (instrument, placed)
         for instrument in state.instruments.values()
-        for placed in (*instrument.past.values(), *instrument.live.values())
+        for placed in (*instrument.ended_placements.values(), *instrument.working_placements.values())
     ]
     matches = [
         (instrument, placed)
         for instrument, placed in recent
-        if trade.order in (placed.placement.id, *placed.venue_orders)
+        if trade.order in (placed.params.id, *placed.venue_order_ids)
     ]
     if len(matches) == 1:
         return matches[0]
 
     # To help the operator, the error lists the latest placements that are not completely filled.
-    unsettled = [placed.placement for _, placed in recent if placed.left and placed.status != "ended"][-SHOWN_ORDERS:]
+    unsettled = [placed.params for _, placed in recent if placed.remaining and placed.status != "ended"][-SHOWN_ORDERS:]
     candidates = ", ".join(
         f"{placement.id} ({placement.order_type} to {placement.side} {placement.quantity:f} {placement.instrument})"
         for placement in unsettled
@@ -150,14 +152,14 @@ def _find_placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedIns
     )
 
 
-def _is_booked(trade: MissedTrade, fill_event_id: str, placed: Placed, events: Iterable[Event]) -> bool:
+def _is_booked(trade: MissedTrade, fill_event_id: str, placed: TrackedPlacement, events: Iterable[Event]) -> bool:
     """Return whether `events` already have the fill of this trade. Raises QuorumError if its details differ."""
     fill = next((event for event in events if isinstance(event, OrderFilled) and event.id == fill_event_id), None)
     if fill is None:
         return False
 
     booked_details = fill.cause, fill.quantity, fill.price, fill.fee
-    statement_details = placed.placement.id, trade.quantity, trade.price, trade.fee
+    statement_details = placed.params.id, trade.quantity, trade.price, trade.fee
     if booked_details != statement_details:
         raise QuorumError(
             f"trade {trade.trade} is already booked for order {fill.cause}, as {fill.quantity:f} at {fill.price:f} with"
@@ -166,16 +168,18 @@ def _is_booked(trade: MissedTrade, fill_event_id: str, placed: Placed, events: I
     return True
 
 
-def _why_implausible(trade: MissedTrade, instrument: TradedInstrument, placed: Placed, venue: Venue, now: int) -> str:
+def _why_implausible(
+    trade: MissedTrade, instrument: TradedInstrument, placed: TrackedPlacement, venue: Venue, now: int
+) -> str:
     """Return why a trade from a statement cannot be booked for this placement, or an empty string if it can."""
-    placement = placed.placement
+    placement = placed.params
     earliest_at = placed.order.request.observed_at - NS_PER_MIN  # the venue's clock may differ
     if not earliest_at <= trade.at <= now:
         return "is dated before its order or in the future"
 
     lot_size = instrument.market.lot_size
-    if trade.quantity > placed.left or trade.quantity % lot_size:
-        return f"must be in lots of {lot_size:f}, and at most the {plain(placed.left):f} left of its order"
+    if trade.quantity > placed.remaining or trade.quantity % lot_size:
+        return f"must be in lots of {lot_size:f}, and at most the {plain(placed.remaining):f} left of its order"
     if placement.limit_price and SIGN[placement.side] * (trade.price - placement.limit_price) > 0:
         return f"has a worse price than its order's limit of {placement.limit_price:f}"
 
@@ -188,12 +192,12 @@ def _why_implausible(trade: MissedTrade, instrument: TradedInstrument, placed: P
     return ""
 
 
-def _as_report(trade: MissedTrade, instrument: TradedInstrument, placed: Placed) -> TradeReport:
+def _as_report(trade: MissedTrade, instrument: TradedInstrument, placed: TrackedPlacement) -> TradeReport:
     return TradeReport(
         id=trade.trade,
         venue_order=trade.order,
         instrument=instrument.market.instrument,
-        side=placed.placement.side,
+        side=placed.params.side,
         quantity=trade.quantity,
         price=trade.price,
         fee=trade.fee,
@@ -210,19 +214,20 @@ def _confirm_with_venue(state_after: ExecutorState, records: Sequence[Event], ve
     holdings = venue.holdings()
     for fill in (event for event in records if isinstance(event, OrderFilled)):
         instrument = state_after.instruments[fill.key]
-        placed = instrument.known(fill.cause)
+        placed = instrument.find_placement(fill.cause)
 
         # If the venue still knows the order, its filled quantity is the evidence.
-        if placed and (report := venue.find(placed.placement)):
-            if placed.booked > report.filled:
+        if placed and (report := venue.find(placed.params)):
+            if placed.booked_quantity > report.filled:
                 raise QuorumError(
-                    f"the trades of order {fill.cause} would add up to {plain(placed.booked):f}, but the venue says"
+                    f"the trades of order {fill.cause} would add up to {plain(placed.booked_quantity):f},"
+                    " but the venue says"
                     f" it has filled {plain(report.filled):f}; remove those that are booked or that the venue lists"
                 )
             continue
 
         # Otherwise the evidence is the account's position, less what it holds outside this book.
-        venue_position = holdings.positions.get(fill.key, ZERO) - instrument.other
+        venue_position = holdings.positions.get(fill.key, ZERO) - instrument.owner_holding
         if instrument.position != venue_position:
             raise QuorumError(
                 f"with these trades the book would hold {plain(instrument.position):f} {fill.key}, but the venue holds"

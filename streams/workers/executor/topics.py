@@ -12,7 +12,7 @@ from typing import NamedTuple, cast
 from confluent_kafka import Message
 
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import RequestedOrder
+from quorum.agents.executor.orders import RequestedOrder
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError, SecretError
@@ -181,7 +181,7 @@ def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bo
     if request is None or request.order_type != "stop" or not request.reduce_only:
         return False
     stop = RequestedOrder(request, "stop", 0)
-    return stop.is_unlogged(event.id) or event.id == stop.attached_id(event.book)
+    return stop.matches_unlogged_id(event.id) or event.id == stop.attached_stop_id(event.book)
 
 
 def _orphan_report(orphan: PlacementStarted) -> DifferenceFound:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from logging import getLogger
 
-from quorum.agents.executor.state import RECONCILE_NS
+from quorum.agents.executor.constants import RECONCILE_NS
 from quorum.agents.policy.resumes import has_lifted_all
 from quorum.connectors.feeds.protocol import SplitFinding
 from quorum.schemas.base import NS_PER_S, Event, venue_of

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor import log
-from quorum.agents.executor.state import sealed
+from quorum.agents.executor import apply
+from quorum.agents.executor.orders import with_checksum
 from quorum.agents.settings import with_new_settings
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
@@ -246,7 +246,7 @@ def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
 def test_an_order_that_the_log_lacks_blocks_entries_but_neither_stops_nor_exits() -> None:
     case = Case().long()
     case.engine.cancel(case.engine.orders[2])
-    forgotten = replace(case.engine.orders[1].placement, id=sealed("book", "0" * 32))
+    forgotten = replace(case.engine.orders[1].placement, id=with_checksum("book", "0" * 32))
     case.engine.submit([replace(forgotten, order_type="limit", limit_price=D(50))])
     case.restart()
     case.order("second")
@@ -314,8 +314,8 @@ def test_calls_are_few_at_rest_and_in_an_outage() -> None:
 
 
 def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log, "MAX_SEEN", 8)
-    monkeypatch.setattr(log, "MAX_PAST", 8)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_REQUESTS", 8)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_ENDED", 8)
     case = Case()
     for number in range(20):
         case.order(f"entry {number}")
@@ -326,7 +326,16 @@ def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: py
     assert case.driver
     state = case.driver.state
     inst = case.driver.state.instruments[BTC]
-    assert max(len(state.seen), len(inst.past), len(inst.booked), len(inst.lots), len(inst.orders)) <= 8
+    assert (
+        max(
+            len(state.seq_by_request_id),
+            len(inst.ended_placements),
+            len(inst.booked_at_by_event_id),
+            len(inst.lots),
+            len(inst.orders),
+        )
+        <= 8
+    )
     assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40
 
 

@@ -240,8 +240,8 @@ def test_an_executor_that_was_presumed_dead_places_nothing(rig: Rig, world: Worl
     world.dies_after = lambda _: False
     world.restart()
     outwait(world)
-    (unsent,) = zombie.state.instruments[world.key].live.values()
-    assert rig.refusal(unsent.placement) == "late"
+    (unsent,) = zombie.state.instruments[world.key].working_placements.values()
+    assert rig.refusal(unsent.params) == "late"
     with pytest.raises(KilledError):
         all(zombie.work() for _ in range(20))
     assert_long(world)

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor import log
-from quorum.agents.executor.reconcile import KEEP_STOP
+from quorum.agents.executor import apply
+from quorum.agents.executor.order_mismatches import KEEP_STOP
 from quorum.connectors.venues.credentials import Credentials, signing_secret
 from quorum.schemas.base import Event
 from quorum.schemas.codec import UPCASTERS, encode
@@ -178,11 +178,11 @@ def test_signatures_survive_the_journal() -> None:
 
 
 @every_kind
-@pytest.mark.parametrize("remembered", [2, log.MAX_SEEN])
+@pytest.mark.parametrize("remembered", [2, apply.MAX_REMEMBERED_REQUESTS])
 def test_old_orders_and_fills_that_are_published_again_trade_nothing(
     kind: str, remembered: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(log, "MAX_SEEN", remembered)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_REQUESTS", remembered)
     case = Case(kind)
     for n in range(3):
         case.order(f"entry {n}")

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from quorum.agents.executor.messages import Kill
-from quorum.agents.executor.reconcile import LOST_FILLS
+from quorum.agents.executor.order_mismatches import LOST_FILLS
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound

@@ -5,8 +5,8 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor import log
-from quorum.agents.executor.reconcile import KEEP_STOP
+from quorum.agents.executor import apply
+from quorum.agents.executor.order_mismatches import KEEP_STOP
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
@@ -220,8 +220,8 @@ def test_a_lost_stop_that_has_partly_filled_ends_with_its_position() -> None:
 
 
 def test_a_repeated_cancel_of_a_long_forgotten_order_gets_no_second_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log, "MAX_SEEN", 2)
-    monkeypatch.setattr(log, "MAX_PAST", 2)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_REQUESTS", 2)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_ENDED", 2)
     case = Case()
     for name in "abc":
         case.order(name, limit_price=Decimal(99))
@@ -309,11 +309,11 @@ def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
     assert not lose(case).engine.orders
 
 
-@pytest.mark.parametrize("remembered", [2, log.MAX_SEEN])
+@pytest.mark.parametrize("remembered", [2, apply.MAX_REMEMBERED_REQUESTS])
 def test_requests_that_come_back_count_in_the_order_of_their_decisions(
     monkeypatch: pytest.MonkeyPatch, remembered: int
 ) -> None:
-    monkeypatch.setattr(log, "MAX_SEEN", remembered)
+    monkeypatch.setattr(apply, "MAX_REMEMBERED_REQUESTS", remembered)
     case = Case().long()
     case.stop("raised", 92)
     case.stop("newest", 95)

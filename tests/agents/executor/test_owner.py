@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor.entries import BESIDE_OWNER
+from quorum.agents.executor.entry_checks import BESIDE_OWNER
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -93,7 +93,7 @@ def test_a_withdrawal_of_the_books_coins_halts_it_until_they_are_written_off() -
     case.run(30)
     assert [case.booked(), case.desk.accounts.cash - cash] == [0, 200]
     assert case.driver
-    assert [case.driver.state.differences, case.working()] == [{}, {}]
+    assert [case.driver.state.rounds_by_mismatch, case.working()] == [{}, {}]
 
 
 def test_what_a_withdrawal_leaves_gets_a_stop_and_is_not_sold() -> None:

@@ -5,10 +5,11 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from quorum.agents.executor import life, markets, protection, reports, trades
+from quorum.agents.executor import attribution, closing, life, markets, protection, reports, stop_slices, trades
+from quorum.agents.executor.calls import Priority, VenueCall
+from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.state import ExecutorState, TradedInstrument
-from quorum.agents.executor.tasks import Rank, VenueCall
+from quorum.agents.executor.state import ExecutorState
 from quorum.agents.executor.trades import on_funding
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.venue import FundingReport
@@ -17,28 +18,35 @@ from tests.support.agents.executor.world import Topics
 
 
 def _book_all_funding(state: ExecutorState, inst: TradedInstrument, payments: Sequence[FundingReport]) -> None:
-    inst.shares.clear()
+    inst.funding_fractions.clear()
     on_funding(state, inst, payments)
+
+
+def _treat_any_quantity_as_dust(patch: pytest.MonkeyPatch) -> None:
+    for module in (protection, closing):
+        patch.setattr(module, "is_dust", lambda _, quantity: bool(quantity))
 
 
 MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "an order ends before its trades add up": lambda p: p.setitem(life.TRANSITIONS, ("sent", "seen_ended"), "ended"),
     "a cancel counts once it is sent": lambda p: p.setitem(life.TRANSITIONS, ("open", "cancel"), "ending"),
     "not found means lost": lambda p: p.setattr(reports, "_visible_by", lambda *_: 0),
-    "an unidentified trade is external": lambda p: p.setattr(trades, "_may_own", lambda *_: False),
+    "an unidentified trade is external": lambda p: p.setattr(
+        attribution, "_may_have_made_trade", lambda *_, **__: False
+    ),
     "fees in the coin are ignored": lambda p: p.setattr(trades, "_book_coin_fee", lambda *_: None),
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
-    "stops are only watched": lambda p: p.setattr(protection, "rest", lambda *_: ()),
-    "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
-    "three stops never grow": lambda p: p.setattr(protection, "MIN_GROWTH", 1000),
+    "stops are only watched": lambda p: p.setattr(stop_slices, "resting_stop_calls", lambda *_: ()),
+    "small lots are left alone": lambda p: p.setattr(protection, "_resolve_small_lots", lambda *_: None),
+    "three stops never grow": lambda p: p.setattr(stop_slices, "MIN_GROWTH", 1000),
     "a stop fails without a failure": lambda p: p.setattr(protection, "MAX_FAILURES", 0),
-    "whole positions are dust": lambda p: p.setattr(protection, "_is_dust", lambda _, quantity: bool(quantity)),
+    "whole positions are dust": _treat_any_quantity_as_dust,
     "the owner's funding is the book's": lambda p: p.setattr(trades, "on_funding", _book_all_funding),
     "the owner's trades are the book's": lambda p: p.setattr(
-        trades, "_taken_from_book", lambda _, trade: trade.quantity
+        attribution, "quantity_taken_from_book", lambda _, trade: trade.quantity
     ),
     "the rules are read only once": lambda p: p.setattr(
-        markets, "task", lambda _: VenueCall(Rank.POLL, ReadMarkets(), NEVER)
+        markets, "read_markets_call", lambda _: VenueCall(Priority.POLL, ReadMarkets(), NEVER)
     ),
     "nobody is fenced": lambda p: p.setattr(Topics, "is_fenced", False),
 }

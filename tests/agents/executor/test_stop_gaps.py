@@ -433,7 +433,7 @@ def test_a_pushed_fill_gets_its_stop_before_a_reconciliation_that_is_due() -> No
     assert case.driver
     case.engine.fill(case.engine.orders[1])
     case.advance(1)
-    case.driver.state.reconcile_at = 0
+    case.driver.state.next_reconcile_at = 0
     vars(case.venue)["pushed"] = Mock(side_effect=[(BTC,), ()])
     case.driver.work()
     case.driver.work()

@@ -11,7 +11,7 @@ import yaml
 from msgspec.structs import replace
 from typer.testing import CliRunner, Result
 
-from quorum.agents.executor.state import sealed
+from quorum.agents.executor.orders import with_checksum
 from quorum.cli.main import app
 from quorum.connectors.venues import credentials
 from quorum.connectors.venues.adapter_choice import ADAPTERS, open_venue
@@ -121,7 +121,9 @@ def test_a_testnet_without_sapi_needs_the_operators_word(options: str, code: int
 def test_check_advises_nothing_against_a_running_books_position_and_stop() -> None:
     venue = DirectVenue(MatchingEngine([SPOT], {"USDT": BOOK.cash, "BTC": Decimal(1)}))
     venue.engine.set_price(SPOT.instrument, PRICE)
-    stop = replace(Rig(venue.engine, venue.faults, venue).order("sell", 1, stop=4000), id=sealed(BOOK.name, "a" * 32))
+    stop = replace(
+        Rig(venue.engine, venue.faults, venue).order("sell", 1, stop=4000), id=with_checksum(BOOK.name, "a" * 32)
+    )
     (undeclared,) = (each for each in check_holdings(BOOK, "test", venue, [SPOT]) if each.verdict != "ok")
     assert "close" not in undeclared.text
     venue.place([stop])

@@ -1,0 +1,306 @@
+"""Works out which stops, take-profits and exits should be at the venue, and the next safe step towards that.
+
+The closing orders that could fill must not add up to more than the position; `overlap.py` has those rules. So a limit
+exit rests at the venue only if the position has no stop. Otherwise the executor holds it, and sends an
+immediate-or-cancel order whenever the price is at the limit.
+"""
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.agents.executor import auctions, stop_slices
+from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
+from quorum.agents.executor.constants import FAST_POLL_NS, MAX_LOST_CLOSES, POLL_NS
+from quorum.agents.executor.instrument import TradedInstrument
+from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.orders import Amendment, RequestedOrder, TrackedPlacement
+from quorum.agents.executor.overlap import (
+    after_fresh_reads,
+    blocked_by_entries_until,
+    has_room_for,
+    may_overlap_stops,
+    must_cancel_for,
+    resend_if_safe,
+    unreserved_quantity,
+)
+from quorum.agents.executor.protective_orders import (
+    ProtectiveOrder,
+    active_protective_orders,
+    are_stops_lifted_for_add,
+    exit_awaits_entry,
+    is_dust,
+    is_stop_irreplaceable,
+    keeps_stops_without_position,
+    must_rest_before_acceptance,
+    rests_in_full,
+    tradable_quantity,
+    watched_limit_exits,
+)
+from quorum.agents.executor.state import ExecutorState
+from quorum.ledger.money import ZERO, total
+from quorum.ledger.order_states import PROTECTIVE
+
+MAX_TRIES_WITH_FRESH_READS = 5
+"""After this many tries, an exit beside its stop reads no trades first: that may use up a rate limit."""
+
+
+class DueClose(NamedTuple):
+    """An exit, or a triggered stop or take-profit, that is to reduce the position now, and the quantity to send."""
+
+    order: RequestedOrder
+    quantity: Decimal
+
+
+def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
+    """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
+    # At most one order is to reduce the position now. Stops may have to make room for it.
+    protective_orders = active_protective_orders(instrument)
+    close = _next_close(state, instrument, protective_orders)
+    wanted_stops = _wanted_stops(state, instrument, protective_orders, close.order if close else None)
+
+    # Cancel the closing orders that are no longer wanted, or are too large.
+    for placement in instrument.working_placements.values():
+        role = placement.order.role
+        if role in PROTECTIVE and placement.params.order_type != "market":
+            # A take-profit rests only as the OCO partner of a stop.
+            stop = instrument.working_placements.get(placement.oco_partner_id) if role == "take_profit" else placement
+            if stop is None or not _may_stop_stay(instrument, stop.order, wanted_stops):
+                amendment = _amendment_for_move(instrument, placement, wanted_stops)
+                yield VenueCall(Priority.CANCEL, placement, amendment=amendment)
+        elif _is_oversized_close(instrument, placement):
+            yield VenueCall(Priority.CANCEL, placement)
+
+    # Place those that are missing.
+    if instrument.is_safe_to_close:
+        yield from _immediate_close_calls(state, instrument, close)
+        for protective in wanted_stops:
+            if instrument.market.has_stops and protective.order.may_rest:
+                yield from stop_slices.resting_stop_calls(state, instrument, protective, protective_orders)
+    yield from _resting_limit_calls(instrument, protective_orders, close, state.now)
+
+    # The price is read more often while the executor has to act on it, because an order does not rest at the venue.
+    limit_exits = watched_limit_exits(instrument, state.now)
+    if limit_exits or protective_orders:
+        all_rest = not limit_exits and all(rests_in_full(instrument, protective) for protective in protective_orders)
+        interval_ns = POLL_NS if all_rest else FAST_POLL_NS
+        yield VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + interval_ns)
+
+
+def _is_oversized_close(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:
+    """Return whether an open closing order exceeds the position. It could then close what the account's owner buys."""
+    if placement.order.role == "entry" or not placement.is_open_and_booked:
+        return False
+    return placement.remaining > instrument.closable_quantity(placement.params.side)
+
+
+def _wanted_stops(
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    protective_orders: list[ProtectiveOrder],
+    closing_order: RequestedOrder | None,
+) -> list[ProtectiveOrder]:
+    """Return the stops that should rest at the venue now: those that need not make room for a close or an add."""
+    if are_stops_lifted_for_add(state, instrument):
+        return []
+    stops = [protective for protective in protective_orders if protective.order.role == "stop"]
+
+    # No stop makes room for an order that cannot be sent, as when that must wait for a stop that may be lost.
+    awaits_lost_stop = any(
+        must_cancel_for(instrument, closing_order, placement.order)
+        for placement in instrument.working_placements.values()
+        if placement.is_possibly_lost_stop and not (instrument.is_capped_by_reduce_only or instrument.may_repeat_stop)
+    )
+    if is_stop_irreplaceable(instrument) or awaits_lost_stop or not instrument.is_safe_to_close:
+        return stops
+
+    wanted = []
+    for stop in stops:
+        is_too_small_to_close = stop.order.is_triggered and tradable_quantity(instrument, stop.quantity) == ZERO
+        if not is_too_small_to_close and not must_cancel_for(instrument, closing_order, stop.order):
+            wanted.append(stop)
+    return wanted
+
+
+def _may_stop_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted_stops: list[ProtectiveOrder]) -> bool:
+    """Return whether a stop may stay at the venue, as it does if it is wanted or stands in for its replacement."""
+    if keeps_stops_without_position(instrument):
+        return True
+
+    for wanted in wanted_stops:
+        if wanted.order is stop:
+            return True
+        if wanted.order.request.replaces == stop.request.id and must_rest_before_acceptance(instrument, wanted):
+            # The old stop stays if reduce-only lets both rest at once, or if the new one could not be placed now.
+            can_place_new = instrument.is_safe_to_close and not is_stop_irreplaceable(instrument)
+            if instrument.is_capped_by_reduce_only or not can_place_new:
+                return True
+    return False
+
+
+def _amendment_for_move(
+    instrument: TradedInstrument, old_stop: TrackedPlacement, wanted_stops: list[ProtectiveOrder]
+) -> Amendment | None:
+    """Return the amendment that turns a resting stop into its replacement and saves a cancel; None if none fits."""
+    # With reduce-only, the new stop is placed beside the old one instead.
+    if not instrument.is_safe_to_close or instrument.is_capped_by_reduce_only:
+        return None
+
+    for order, quantity, trigger_price in wanted_stops:
+        uncovered = quantity - total(placement.remaining for placement in instrument.placements_of(order))
+        is_replacement = order.request.replaces == old_stop.order.request.id
+        if is_replacement and old_stop.remaining <= uncovered and not order.is_triggered:
+            return Amendment(order, old_stop.remaining, trigger_price)
+    return None
+
+
+def _immediate_close_calls(
+    state: ExecutorState, instrument: TradedInstrument, close: DueClose | None
+) -> Iterator[VenueCall]:
+    """Yield the repeat of a closing order that may be lost, and the order for `close` if the position has room."""
+    for placement in instrument.working_placements.values():
+        is_lost_and_wanted = placement.is_possibly_lost_close and placement.order.is_wanted
+        if is_lost_and_wanted and placement.remaining <= instrument.closable_quantity(placement.params.side):
+            yield from resend_if_safe(instrument, placement, state.now)
+
+    if close is None or close.quantity == ZERO or not has_room_for(instrument, close.order, close.quantity):
+        return
+    call = VenueCall(Priority.PROTECT, [_plan_close(close, state.now)], blocked_by_entries_until(instrument))
+
+    # If another closing order or the stop may trade as well, the position is checked just before this is sent.
+    overlaps_lost_order = any(may_overlap_stops(instrument, order) for order in instrument.orders_with_lost_close)
+    overlaps_stop = may_overlap_stops(instrument, close.order)
+    if overlaps_lost_order or (overlaps_stop and close.order.undelivered_tries < MAX_TRIES_WITH_FRESH_READS):
+        yield from after_fresh_reads(state, instrument, call)
+    else:
+        yield call
+
+
+def _plan_close(close: DueClose, now: int) -> PlannedOrder:
+    """Return the order that closes now: immediate-or-cancel for a limit exit, and otherwise a market order."""
+    order, quantity = close
+    if order.is_limit_exit:
+        return PlannedOrder(order, "limit", quantity, order.request.limit_price, time_in_force="ioc")
+
+    # An exit is due ahead of its time only in order to join its auction.
+    auction = order.request.auction if now < order.request.place_from else None
+    return PlannedOrder(order, "market", quantity, time_in_force=auction or "gtc")
+
+
+def _resting_limit_calls(
+    instrument: TradedInstrument, protective_orders: list[ProtectiveOrder], close: DueClose | None, now: int
+) -> Iterator[VenueCall]:
+    """Rest limit exits while nothing else needs the position, and take them down when something does."""
+    # A stop needs the position. In a one-sided market, an entry that is due cannot be open beside a limit exit either.
+    must_make_room = any(order.role == "stop" or order.is_triggered for order, _, _ in protective_orders)
+    if instrument.market.is_one_sided:
+        must_make_room |= any(
+            not order.request.is_stop_entry or order.level_reached_at != 0 or instrument.placements_of(order)
+            for order in instrument.orders.values()
+            if order.role == "entry"
+        )
+
+    needed_quantity = close.quantity if close else ZERO
+    for placement in instrument.working_placements.values():
+        is_resting = placement.order.is_limit_exit and not placement.is_immediate
+        if is_resting and (must_make_room or unreserved_quantity(instrument, placement.params.side) < needed_quantity):
+            yield VenueCall(Priority.CANCEL, placement)
+    if must_make_room or close or not instrument.is_safe_to_close or instrument.market.status != "trading":
+        return
+
+    for order in watched_limit_exits(instrument, now):
+        if order.retry_at > now:
+            continue
+        limit_price = order.request.limit_price
+        free_quantity = max(unreserved_quantity(instrument, order.request.side), ZERO)
+        quantity = tradable_quantity(instrument, min(order.remaining, free_quantity), limit_price)
+        if quantity > ZERO:
+            yield VenueCall(Priority.ENTER, [PlannedOrder(order, "limit", quantity, limit_price)], order.arrival_number)
+
+
+def _next_close(
+    state: ExecutorState, instrument: TradedInstrument, protective_orders: list[ProtectiveOrder]
+) -> DueClose | None:
+    """Return the one order that is to reduce the position now, if any. Its quantity is 0 while it is under way."""
+    # Only one closing order is under way at a time, unless a triggered stop may overtake those that seem lost.
+    in_flight = [placement for placement in instrument.working_placements.values() if placement.is_immediate_close]
+    if in_flight:
+        for order, quantity, _ in protective_orders:
+            if order.retry_at <= state.now and _may_overtake(instrument, order, in_flight):
+                tradable = tradable_quantity(instrument, quantity)
+                if tradable > ZERO:
+                    return DueClose(order, tradable)
+        return DueClose(in_flight[-1].order, ZERO)
+    if instrument.may_have_unknown_closing_order or is_stop_irreplaceable(instrument):
+        return None
+
+    # An order that is too small to trade counts only if the position is dust, whose stop must go for the write-off.
+    ready = []
+    for order, quantity in _due_closes(state, instrument, protective_orders):
+        if quantity != ZERO and order.retry_at <= state.now:
+            tradable = tradable_quantity(instrument, quantity)
+            if tradable > ZERO or is_dust(instrument, instrument.closable_quantity(order.request.side)):
+                ready.append(DueClose(order, tradable))
+
+    # Prefer an order that can trade, and then one that need not wait for a cancel.
+    return min(
+        ready,
+        key=lambda close: (close.quantity == ZERO, not has_room_for(instrument, close.order, close.quantity)),
+        default=None,
+    )
+
+
+def _due_closes(
+    state: ExecutorState, instrument: TradedInstrument, protective_orders: list[ProtectiveOrder]
+) -> list[DueClose]:
+    """Return each order that wants to close now, with its quantity: triggered ones, market exits, then limit exits."""
+    closes = [
+        DueClose(order, tradable_quantity(instrument, quantity))
+        for order, quantity, _ in protective_orders
+        if order.is_triggered
+    ]
+
+    # Until a market exit may be sent, it is left out, so that the stops stay.
+    for order in instrument.orders.values():
+        is_unsent_exit = order.is_market_exit and order.is_wanted and not instrument.placements_of(order)
+        if is_unsent_exit and auctions.may_send_now(state, instrument, order):
+            if exit_awaits_entry(instrument, order):
+                continue
+            closes.append(DueClose(order, min(order.remaining, instrument.closable_quantity(order.request.side))))
+
+    for order in watched_limit_exits(instrument, state.now):
+        if order.level_reached_at != 0:
+            quantity = min(order.remaining, instrument.closable_quantity(order.request.side))
+            closes.append(DueClose(order, tradable_quantity(instrument, quantity)))
+
+    # What an exit in an auction will close is not available to the others.
+    in_auction = (placement for placement in instrument.working_placements.values() if placement.is_in_auction)
+    committed = total(placement.remaining for placement in in_auction if placement.order.role == "exit")
+    if committed == ZERO:
+        return closes
+    return [
+        DueClose(order, min(quantity, max(instrument.closable_quantity(order.request.side) - committed, ZERO)))
+        for order, quantity in closes
+    ]
+
+
+def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, in_flight: list[TrackedPlacement]) -> bool:
+    """Return whether a triggered stop may send its market order while the closing orders `in_flight` seem to be lost.
+
+    Past its trigger the stop cannot rest, so waiting would leave the position unprotected.
+    """
+    if stop.role != "stop" or not stop.is_triggered or is_stop_irreplaceable(instrument):
+        return False
+
+    # If the stop's own market order is lost, that is repeated once, provided that no entry can fill meanwhile.
+    tries_in_flight = sum(placement.order is stop for placement in in_flight)
+    if tries_in_flight > 0:
+        working = instrument.working_placements.values()
+        are_all_lost = all(placement.is_possibly_lost_close or placement.is_possibly_lost_stop for placement in working)
+        return tries_in_flight < MAX_LOST_CLOSES and are_all_lost and instrument.may_repeat_stop
+
+    # Otherwise it may go wherever it could rest beside the lost orders.
+    return all(
+        placement.is_possibly_lost_close and not must_cancel_for(instrument, placement.order, stop)
+        for placement in in_flight
+    )

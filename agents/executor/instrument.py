@@ -1,0 +1,367 @@
+"""The executor's state for one instrument. Times are in ns by the local clock.
+
+The *owner* is the person whose account the book trades in. The owner may hold and trade the same instrument, so the
+account's *holding* is the book's position plus the owner's holding. A *one-sided* market takes no buy and sell at once.
+
+The first group of fields follows from the log, and is written in `apply.py` and `booking.py`. The second group holds
+timers and what the venue last said. A restart loses these, and their defaults mean "ask now".
+"""
+
+from decimal import Decimal
+from typing import Literal, NamedTuple
+
+from msgspec import Struct
+
+from quorum.agents.executor.constants import FAST_POLL_NS, POLL_NS
+from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement, series_of
+from quorum.ledger.money import UNLIMITED, ZERO, total
+from quorum.ledger.triggers import has_reached
+from quorum.market.calendar import Calendar
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
+from quorum.schemas.events.execution import ReleaseRequested, Side
+from quorum.schemas.venue import Market, OrderReport, Placement, Quote, TradeReport
+
+
+def backed_quantity(position: Decimal, holding: Decimal) -> Decimal:
+    """Return how much of a signed `position` the account's signed `holding` covers, without a sign."""
+    return max(min(abs(position), holding if position > ZERO else -holding), ZERO)
+
+
+class VenueLot(Struct):
+    """The quantity that one entry has opened and that is still held."""
+
+    first_fill_price: Decimal
+    quantity: Decimal = ZERO
+
+
+class UnbookedTrade(Struct, frozen=True):
+    """A fill from the venue's trade list that is not in the log yet, and when the executor first read it."""
+
+    trade: TradeReport
+    read_at: int
+    answer_number: int
+
+
+class PendingAction(NamedTuple):
+    """A split or a delisting that the book has applied, and the executor has not yet."""
+
+    action: CorporateActionApplied
+    last_arrival_number: int
+    """Orders up to this `arrival_number` came before the action, and so are in old shares."""
+
+
+class FundingFraction(NamedTuple):
+    """The book's fraction of the account's perpetual position, and so of its funding, from some time on."""
+
+    starts_at: int
+    fraction: Decimal
+
+
+class TradedInstrument(Struct):
+    """The executor's state for one instrument: its trading rules, position, orders and polling timers."""
+
+    market: Market
+    orders: dict[str, RequestedOrder] = {}
+    """These are the book's working orders by id, in the order of arrival."""
+    ended_stops: dict[str, RequestedOrder] = {}
+    """These are the latest stop orders to have ended. An unlogged or attached placement of theirs may still turn up."""
+    working_placements: dict[str, TrackedPlacement] = {}
+    """These placements, by client order id, may still trade or have trades to book."""
+    ended_placements: dict[str, TrackedPlacement] = {}
+    """These are the latest placements that have ended or are lost."""
+    early_cancel_reasons: dict[str, str] = {}
+    """These cancels, by order id, came before their order. A lost order may be published again behind its cancel."""
+    lots: dict[str, VenueLot] = {}
+    """The key is the id of the entry."""
+    position: Decimal = ZERO
+    cost: Decimal = ZERO
+    last_price: Decimal = ZERO
+    write_off_count: int = 0
+    """The count keeps the ids of write-offs apart."""
+    booked_at_by_event_id: dict[str, int] = {}
+    """Recent fills, fees and funding payments are remembered, so that none is booked twice."""
+    owner_holding: Decimal = ZERO
+    """This signed quantity in the account is its owner's. It includes what the book has written off."""
+    funding_fractions: list[FundingFraction] = []
+    """These are the recent changes, oldest first."""
+    pending_write_offs: dict[str, ReleaseRequested] = {}
+    pending_actions: dict[str, PendingAction] = {}
+    first_agreed_at: int = 0
+    """A reconciliation first found book and venue in agreement at this time. Nothing is placed before."""
+    last_agreed_at: int = 0
+    trades_booked_until: int = 0
+    funding_booked_until: int = 0
+    """Reads advance both times ahead of the log."""
+    may_lack_trades: bool = False
+    """Whether a list of trades was reported as incomplete since book and venue agreed. A fill then does not show that
+    the earlier ones are booked."""
+    has_lost_orders: bool = False
+    """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
+    share_change_tolerance: Decimal = UNLIMITED
+    """Up to this change of shares without a trade counts as the owner's. It is 0 if the book has held shares since it
+    last agreed with the venue, and a lot just after a split, since brokers differ in what they do with fractions."""
+
+    calendar: Calendar | None = None
+    """Outside its sessions no quote triggers an order, except a stop that cannot rest. The worker sets it."""
+    entry_ban: str = ""
+    """This says why the worker allows no entries in this instrument; it is empty if it does."""
+    reads_failing_since: int = 0
+    """Since this time, the venue has failed some read of each reconciliation for this instrument; 0 if it has not."""
+    unbooked_trades: dict[str, UnbookedTrade] = {}
+    """The key is the id that the fill's event will have."""
+    client_id_by_venue_id: dict[str, str] = {}
+    """This has the orders that are open or have traded, but match no placement."""
+    client_id_read_at: int = 0
+    is_position_stale: bool = True
+    """Whether trades must be read before the position is relied on."""
+    next_trades_read_at: int = 0
+    trades_read_at: int = 0
+    trades_answer_number: int = 0
+    """The latest list of trades had this `ExecutorState.answer_number`."""
+    has_announced_trade: bool = False
+    """Whether the venue's stream has announced a trade since that list."""
+    next_orders_read_at: int = 0
+    orders_answer_number: int = -1
+    """The latest list of open orders had this `ExecutorState.answer_number`."""
+    inherited_lot_ids: set[str] = set()
+    """An earlier executor has placed these entries."""
+    final_search_at_by_stop: dict[RequestedOrder, int] = {}
+    """An ended stop of an inherited lot is searched for once more at this time; `NEVER` once that search runs."""
+    stops_sent_without_log: dict[str, Placement] = {}
+    """This process has sent these stops, by client order id, and has not looked them up since."""
+    stop_adopted_at: int = 0
+    """At this time, a stop that the log lacked was last found at the venue and logged."""
+    has_outside_activity: bool = False
+    """Whether someone else has traded, canceled a stop or placed an order of the book's. Only `unlogged.py` asks."""
+    unreadable_ban_until: int = 0
+    """Entries are rejected until this time, because the adapter did not understand an answer."""
+    account_holding: Decimal = ZERO
+    """The venue last reported this signed quantity for the whole account."""
+    holdings_answer_number: int = 0
+    """That report had this `ExecutorState.answer_number`."""
+    is_backed_by_holdings: bool = False
+    """Whether holdings have shown, since the position last became stale, that the account still has all of it."""
+    share_count_status: Literal["due", "agrees", "differs"] = "due"
+    """This says how the broker's number of shares compares with the book's; see `share_count.py`."""
+    shares_counted_at: int = 0
+    unexplained_change: Decimal = ZERO
+    """The last reconciliation found no trade for this change of the account's holding."""
+    quote: Quote | None = None
+    quoted_at: int = 0
+    first_bid_after_split: Decimal | None = None
+    """This is set only while the split is pending."""
+    shortfall: Decimal = ZERO
+    """The venue has twice reported that the account lacks this much of the position."""
+    is_closable_confirmed: bool = False
+    """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
+    venue_open_orders: list[OrderReport] = []
+    """This is the venue's latest list, with the owner's orders."""
+    orders_missing_from_log: list[OrderReport] | None = None
+    """An executor has placed these open orders, but the log lacks them. It is None until open orders are read."""
+    owner_orders: list[OrderReport] = []
+    unexplained_lock_since: int = 0
+    """Since this time, something that is no listed order has locked some of the coins; 0 if nothing does."""
+    alerted_blocking_order_id: str = ""
+    """An alert has been raised for the `blocking_owner_order` with this id at the venue."""
+
+    def placements_of(self, order: RequestedOrder) -> list[TrackedPlacement]:
+        """Return the working placements that carry out one of the book's orders."""
+        return [placement for placement in self.working_placements.values() if placement.order is order]
+
+    def find_placement(self, client_id: str) -> TrackedPlacement | None:
+        """Return the working or recently ended placement with this client order id, or None."""
+        return self.working_placements.get(client_id) or self.ended_placements.get(client_id)
+
+    def filled_without_trades(self, placement: TrackedPlacement) -> Decimal:
+        """Return the quantity that the venue reports as filled, but whose trades it has not yet listed."""
+        unbooked_quantity = total(
+            unbooked.trade.quantity
+            for unbooked in self.unbooked_trades.values()
+            if unbooked.trade.venue_order in placement.venue_order_ids
+        )
+        return max(placement.reported_filled - placement.booked_quantity - unbooked_quantity, ZERO)
+
+    def mark_position_stale(self) -> None:
+        """Mark the position as possibly out of date, so that the venue's trades are read before it is used."""
+        self.is_position_stale = True
+        self.is_backed_by_holdings = False
+        self.next_trades_read_at = 0
+
+    def require_share_count(self) -> None:
+        """Require a fresh share count from the broker before any order acts on the position."""
+        if self.share_count_status == "agrees":
+            self.share_count_status = "due"
+
+    def schedule_stop_search(self) -> None:
+        """Schedule lookups for the stops that any executor may have placed during an outage of the log.
+
+        Such stops have numbered client ids. A series is the prefix that one executor uses for one stop order.
+        """
+        if not self.market.has_unlogged_stops:
+            return
+
+        for order in self.orders.values():
+            if order.role == "stop":
+                # The series of the executor that placed the entry can be derived. Others are known only from their ids.
+                client_ids = (*self.client_id_by_venue_id.values(), *self.stops_sent_without_log)
+                observed = (series_of(client_id) for client_id in client_ids if order.matches_unlogged_id(client_id))
+                all_series = (order.unlogged_series(), *order.used_ids_by_series, *observed)
+                order.series_to_search = list(dict.fromkeys(all_series))
+
+    def use_up_unlogged_id(self, book: str, placement: TrackedPlacement) -> None:
+        """Mark the client id of a stop that was placed during an outage of the log as used.
+
+        Such ids are numbered in sequence. If the placement has the next one, the counter advances past all known ids.
+        """
+        stop = placement.order
+        series = series_of(placement.params.id)
+        if stop.matches_unlogged_id(series) and placement.params.id == stop.next_unlogged_id(book, series):
+            while self.find_placement(stop.next_unlogged_id(book, series)):
+                stop.used_ids_by_series[series] = stop.used_ids_by_series.get(series, 0) + 1
+
+    def stops_to_search_for(self) -> list[RequestedOrder]:
+        """Return the stops to search for at the venue, because they may have been placed without being logged."""
+        stops = []
+        for stop in (*self.orders.values(), *self.final_search_at_by_stop):
+            if stop.series_to_search:
+                # A stop whose entry has not filled yet cannot have been placed.
+                awaits_entry_fill = bool(stop.request.protects) and stop.lot_id not in self.lots
+                if not awaits_entry_fill or stop.placement_count > 0 or stop.is_ended:
+                    stops.append(stop)
+        return stops
+
+    def mark_triggered(self, order: RequestedOrder) -> None:
+        """Mark a stop or a take-profit as triggered, so that it closes its quantity with a market order.
+
+        Its retry delay is cleared, and the position is checked at the venue again.
+        """
+        order.is_triggered = True
+        order.failures = 0
+        order.retry_at = 0
+        self.mark_position_stale()
+        self.require_share_count()
+
+    def watch_level(self, order: RequestedOrder, level: Decimal, now: int) -> None:
+        """Record in `order.level_reached_at` since when quotes have been at `level`, its trigger or limit price.
+
+        Quotes outside trading hours do not count, except for a stop at a venue that has no stop orders.
+        """
+        calendar = None if order.role == "stop" and not self.market.has_stops else self.calendar
+        if calendar and any(calendar.opens_at(at) > at for at in (now, self.quoted_at)):  # the market is or was closed
+            order.level_reached_at = 0
+            return
+
+        price = self.fresh_price(order.request.side, now)
+        if price is None:
+            return
+        if not has_reached(order.request, level, price):
+            order.level_reached_at = 0
+        elif order.level_reached_at == 0:
+            # The order may have just filled at the venue, or the price may come from a split.
+            order.level_reached_at = self.quoted_at
+            self.mark_position_stale()
+            self.require_share_count()
+
+    def closable_quantity(self, side: Side) -> Decimal:
+        """Return the quantity that orders on a side can trade without opening a position."""
+        if side == "buy" and self.market.kind == "spot":
+            return ZERO
+        return max((self.position if side == "sell" else -self.position) - self.shortfall, ZERO)
+
+    def fresh_price(self, side: Side, now: int) -> Decimal | None:
+        """Return the price at which a market order would trade, or None without a fresh quote."""
+        if self.quote is None or now - self.quoted_at >= FAST_POLL_NS:
+            return None
+        return self.quote.ask if side == "buy" else self.quote.bid
+
+    @property
+    def orders_read_at(self) -> int:
+        """When the venue's open orders were last read; negative if they must be read again at once."""
+        return self.next_orders_read_at - POLL_NS
+
+    @property
+    def blocking_owner_order(self) -> OrderReport | None:
+        """An order of the account's owner for which the venue would reject our stop and exit, or None."""
+        if not self.owner_orders or self.position == ZERO or not self.market.is_one_sided:
+            return None
+
+        # An order in the position's direction opposes our closing orders, and the venue takes only one side at a time.
+        for order in self.owner_orders:
+            if (order.side == "buy") == (self.position > ZERO):
+                return order
+
+        # Closing orders for more than the owner's holding lock some of the book's shares.
+        locked_quantity = total(order.quantity - order.filled for order in self.owner_orders)
+        return self.owner_orders[0] if locked_quantity > abs(self.owner_holding) else None
+
+    @property
+    def orders_with_lost_close(self) -> list[RequestedOrder]:
+        """The book's orders whose market or immediate-or-cancel exit was sent, but cannot be found at the venue."""
+        return [placement.order for placement in self.working_placements.values() if placement.is_possibly_lost_close]
+
+    @property
+    def has_shares(self) -> bool:
+        """Whether a corporate action could change the holding. Coins, perpetuals and futures have none."""
+        return self.market.kind == "margin"
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the venue has not delisted the instrument."""
+        return self.market.status != "delisted"
+
+    @property
+    def is_reachable(self) -> bool:
+        """Whether the venue lists the instrument, and the reconciliation's queries about it are not failing."""
+        return self.is_listed and self.reads_failing_since == 0
+
+    @property
+    def is_capped_by_reduce_only(self) -> bool:
+        """Whether reduce-only keeps closing orders within the book's position, because the owner has none."""
+        return self.market.has_reduce_only and self.owner_holding == ZERO
+
+    @property
+    def may_repeat_stop(self) -> bool:
+        """Whether a duplicate stop would be harmless, because it could close only its own entry's position."""
+        if len(self.lots) != 1:
+            return False
+        return self.is_capped_by_reduce_only if self.market.has_reduce_only else self.can_stops_only_close_book
+
+    @property
+    def can_stops_only_close_book(self) -> bool:
+        """Whether a surplus stop could neither open a position nor sell what the account's owner holds."""
+        market = self.market
+        owner_has_holding = abs(self.owner_holding) >= max(market.lot_size, market.min_quantity)
+        if market.kind == "spot" and self.last_price != ZERO:  # fees in the coin leave dust after every round trip
+            owner_has_holding &= self.owner_holding * self.last_price >= market.min_notional
+
+        has_begun_trading = market.status == "trading" and self.first_agreed_at != 0
+        return market.has_harmless_stops and has_begun_trading and not owner_has_holding
+
+    @property
+    def may_have_unknown_closing_order(self) -> bool:
+        """Whether an order of ours that is missing from the log may be open at the venue, and may close the position.
+
+        A second closing order could then reverse the position. The result is False if reduce-only prevents that.
+        """
+        if self.is_capped_by_reduce_only:
+            return False
+        if self.orders_missing_from_log is None:  # the open orders have not been read yet
+            return self.reads_failing_since == 0  # a list that cannot be read must not keep the position open
+        return any(self.closable_quantity(report.side) > ZERO for report in self.orders_missing_from_log)
+
+    @property
+    def is_safe_to_close(self) -> bool:
+        """Whether the position is known well enough that a closing order cannot open an opposite one."""
+        # The trade history alone does not prove a position, because Interactive Brokers clears it at midnight.
+        is_confirmed = self.is_closable_confirmed or self.market.kind == "spot"
+        is_current = (self.is_backed_by_holdings or not self.is_position_stale) and not self.unbooked_trades
+        return self.is_capped_by_reduce_only or (
+            is_confirmed and is_current and not self.may_have_unknown_closing_order
+        )
+
+    @property
+    def is_up_to_date(self) -> bool:
+        """Whether the position is up to date: all known trades are booked, and no order is in flight or in doubt."""
+        if self.is_position_stale or self.unbooked_trades:
+            return False
+        return all(placement.is_open_and_booked for placement in self.working_placements.values())

@@ -1,0 +1,157 @@
+"""Keeps the closing orders that could fill from adding up to more than the position.
+
+So an order counts until the venue confirms its end, and an exit waits until enough stops are canceled.
+
+The venue's reduce-only flag is not enough: it prevents a reversal, but could close a position that the account's owner
+has just opened. The executor relies on the flag only for a stop that is moved or attached, for an order that may be
+lost, and when the venue keeps failing to cancel the stop or to accept the exit. At venues where an order locks its
+balance or position, that lock likewise guards against an order that may be lost.
+"""
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from quorum.agents.executor.calls import Priority, VenueCall
+from quorum.agents.executor.constants import MAX_CANCELS, MAX_LOST_CLOSES, POLL_NS, READ_OVERLAP_NS
+from quorum.agents.executor.instrument import TradedInstrument
+from quorum.agents.executor.messages import Place, ReadHoldings, ReadTrades
+from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement
+from quorum.agents.executor.protective_orders import tradable_quantity
+from quorum.agents.executor.state import ExecutorState
+from quorum.ledger.money import ZERO, total
+from quorum.ledger.order_states import PROTECTIVE
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import Side
+
+FRESH_READ_NS = NS_PER_S
+"""Up to this age, a read shows that two closing orders may overlap."""
+
+
+def must_cancel_for(
+    instrument: TradedInstrument, closing_order: RequestedOrder | None, protective_order: RequestedOrder
+) -> bool:
+    """Return whether a stop or a take-profit must leave the venue before a closing order is sent."""
+    if closing_order is None or may_overlap_stops(instrument, closing_order):
+        return False
+    # An exit may close any lot. A triggered stop or take-profit closes only its own.
+    return closing_order.role == "exit" or closing_order.lot_id == protective_order.lot_id
+
+
+def may_overlap_stops(instrument: TradedInstrument, order: RequestedOrder) -> bool:
+    """Return whether a closing order may be at the venue beside stops for the same quantity.
+
+    That is allowed only if it seems lost or keeps getting lost, and the venue would not let both trade.
+    """
+    if instrument.is_capped_by_reduce_only and order.role == "exit":
+        return order.undelivered_tries >= MAX_LOST_CLOSES or order in instrument.orders_with_lost_close
+    return order in instrument.orders_with_lost_close and instrument.may_repeat_stop
+
+
+def reserves_position(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:
+    """Return whether a closing placement takes up its quantity of the position, so that no other may close that."""
+    is_ordinary_stop = placement.order.role == "stop" and not placement.is_possibly_lost_close
+    return is_ordinary_stop or not may_overlap_stops(instrument, placement.order)
+
+
+def closing_placements(instrument: TradedInstrument, side: Side) -> list[TrackedPlacement]:
+    """Return the working placements that close a position on this side."""
+    working = instrument.working_placements
+    placements = []
+    for placement in working.values():
+        # Only one half of an OCO order can fill, so its stop counts for both.
+        is_oco_take_profit = placement.order.role == "take_profit" and placement.oco_partner_id in working
+        if placement.order.role != "entry" and placement.params.side == side and not is_oco_take_profit:
+            placements.append(placement)
+    return placements
+
+
+def unreserved_quantity(instrument: TradedInstrument, side: Side) -> Decimal:
+    """Return the quantity that another order may close. It is negative if too much is at the venue already."""
+    placements = closing_placements(instrument, side)
+    reserved = total(placement.remaining for placement in placements if reserves_position(instrument, placement))
+    return instrument.closable_quantity(side) - reserved
+
+
+def has_room_for(instrument: TradedInstrument, closing_order: RequestedOrder, quantity: Decimal) -> bool:
+    """Return whether a closing order may be sent now, beside the closing orders that are at the venue."""
+    side = closing_order.request.side
+    at_venue = closing_placements(instrument, side)
+    fits = quantity <= unreserved_quantity(instrument, side)
+
+    # The protective orders for the same quantity must be canceled first. So must limit exits, if it does not fit.
+    protective = (placement for placement in at_venue if placement.order.role in PROTECTIVE)
+    to_cancel = (placement for placement in protective if must_cancel_for(instrument, closing_order, placement.order))
+    obstacles = [placement for placement in to_cancel if reserves_position(instrument, placement)]
+    if not fits:
+        obstacles += [placement for placement in at_venue if placement.order.is_limit_exit]
+    if not obstacles:
+        return fits or may_overlap_stops(instrument, closing_order)
+
+    # It goes ahead of orders that are lost or cannot be canceled, but only if the venue keeps both from trading.
+    position_after = instrument.closable_quantity(side) - quantity
+    is_exit_or_full_close = closing_order.role == "exit" or position_after < instrument.market.lot_size
+    are_all_stuck = all(
+        placement.is_possibly_lost_stop or (placement.status == "canceling" and placement.cancels_sent >= MAX_CANCELS)
+        for placement in obstacles
+    )
+    is_overlap_harmless = instrument.is_capped_by_reduce_only or (
+        instrument.may_repeat_stop and all(placement.is_possibly_lost_stop for placement in obstacles)
+    )
+    return is_overlap_harmless and is_exit_or_full_close and are_all_stuck
+
+
+def after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, call: VenueCall) -> Iterator[VenueCall]:
+    """Yield `call`, an order that overlaps another, once fresh reads show the position unchanged; or the next read.
+
+    The other order may have filled, or the account's owner may have bought. After such a change, nothing is yielded.
+    """
+    instrument_id = instrument.market.instrument
+
+    # Coins also come without trades, so on spot the holdings are read first, after the lookup that missed the order.
+    is_spot = instrument.market.kind == "spot"
+    lost = (placement for placement in instrument.working_placements.values() if placement.is_possibly_lost_close)
+    if is_spot and any(instrument.holdings_answer_number < placement.lookup_answer_number for placement in lost):
+        yield call._replace(payload=ReadHoldings())
+        return
+
+    # The trades come next, but they hold nothing up if that read keeps failing.
+    are_holdings_newer = instrument.trades_answer_number < instrument.holdings_answer_number
+    are_trades_old = are_holdings_newer or state.now - instrument.trades_read_at >= FRESH_READ_NS
+    if are_trades_old and not state.keeps_failing(ReadTrades, instrument_id):
+        yield call._replace(payload=ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS))
+        return
+
+    if instrument.unbooked_trades:
+        return
+    if is_spot and tradable_quantity(instrument, abs(instrument.account_holding - instrument.position)) > ZERO:
+        return
+    yield call
+
+
+def blocked_by_entries_until(instrument: TradedInstrument) -> int:
+    """Return until when a stop or an exit waits for entries to leave a one-sided market; 0 if it need not wait.
+
+    The venue would reject it beside an open entry, and repeated rejections would end it.
+    """
+    if not instrument.market.is_one_sided:
+        return 0
+
+    # An entry's attached stop may lock the position before all of that entry's trades are listed.
+    entries = (placement for placement in instrument.working_placements.values() if placement.order.role == "entry")
+    blocking = (entry for entry in entries if entry.attached_stop or entry.status in ("open", "canceling"))
+    return max((entry.changed_at + POLL_NS for entry in blocking), default=0)
+
+
+def resend_if_safe(instrument: TradedInstrument, placement: TrackedPlacement, now: int) -> Iterator[VenueCall]:
+    """Yield a repeat of a placement that may be lost, once, if the venue takes the same client id only once."""
+    market = instrument.market
+    if not market.has_unique_ids or now >= placement.params.send_by:
+        return
+
+    # Some venues free an id when its order ends, so an order that fills at once could trade twice.
+    may_id_be_free = placement.is_immediate and market.reuses_ids
+    if not (placement.is_resent or placement.seems_rejected or may_id_be_free):
+        working = instrument.working_placements
+        client_ids = (placement.params.id, placement.oco_partner_id)
+        all_params = tuple(working[client_id].params for client_id in client_ids if client_id in working)
+        yield VenueCall(Priority.PROTECT, Place(all_params))

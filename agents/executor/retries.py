@@ -1,0 +1,173 @@
+"""Decides whether and when an order is tried again, after the venue has rejected, ended or lost its placement.
+
+An entry is not tried again once the venue has rejected it. A closing order is, until it has failed `MAX_FAILURES` times
+by a fault of its own. While it waits, the stop that was canceled to make room for it may return.
+"""
+
+from quorum.agents.executor import auctions, log
+from quorum.agents.executor.constants import FAST_POLL_NS, MAX_FAILURES, POLL_NS, RECONCILE_NS, URGENT_TRIES
+from quorum.agents.executor.instrument import TradedInstrument
+from quorum.agents.executor.messages import Place
+from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
+from quorum.ledger.money import ZERO
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
+from quorum.schemas.venue import OrderReport, Refusal
+
+INSISTENT_TRIES = 20
+"""After this many tries, a closing order lets the stop return after all, unless reads meet a rate limit too."""
+
+
+def record_rejection(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, rejection: Refusal
+) -> None:
+    """Record that the venue has rejected a placement, and decide whether and when its order is tried again."""
+    order = placement.order
+    log.advance_placement(state, placement, "refusal", reason=rejection.reason)
+
+    # A busy venue or a late request is no fault of the order, so it does not count as a failure.
+    is_busy = rejection.kind == "busy" and instrument.market.status != "suspended"
+    if is_busy or rejection.kind == "late" or order.is_ended:
+        order.undelivered_tries += 1
+        if is_busy:
+            _on_busy_venue(state, instrument, placement)
+        return
+
+    if placement.is_in_auction:  # it gets another chance as an ordinary order
+        auctions.report_rejection(state, order, rejection.reason)
+        instrument.mark_position_stale()
+        return
+
+    if rejection.kind == "invalid":  # the trading filters may have changed
+        state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
+    elif rejection.kind == "funds":  # the account may have lost some of the position
+        state.next_reconcile_at = min(state.next_reconcile_at, state.now)
+
+    if order.role == "entry":
+        _end_rejected_entry(state, order, rejection)
+    else:
+        _retry_rejected_close(state, instrument, placement, rejection)
+
+
+def _retry_rejected_close(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, rejection: Refusal
+) -> None:
+    """Decide when and how a rejected stop, take-profit or exit is tried again."""
+    order = placement.order
+    instrument.mark_position_stale()  # the position may be smaller than it seems
+
+    is_newly_locked = state.now < instrument.unexplained_lock_since + POLL_NS
+    has_lost_stop = any(other.is_possibly_lost_stop for other in instrument.working_placements.values())
+    if instrument.market.status == "suspended" or instrument.blocking_owner_order:
+        # That is no fault of the order, so it is never given up for it.
+        _delay_retry(placement, state.now + RECONCILE_NS)
+    elif instrument.orders_with_lost_close or (rejection.kind == "funds" and (is_newly_locked or has_lost_stop)):
+        # An order that does not show yet may have closed or locked the position.
+        _delay_retry(placement, state.now + FAST_POLL_NS)
+    elif placement.oco_partner_id:
+        order.failures += 1  # either half may be at fault: the stop is tried alone, at once
+    elif rejection.kind == "would_trigger" and not order.is_triggered and state.log_outage_since == 0:
+        instrument.mark_triggered(order)  # the price is past the trigger already
+    else:
+        count_failure(state, placement)
+
+
+def _on_busy_venue(state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement) -> None:
+    """Handle a busy venue's rejection of an order: decide whether a closing order lets the stop return meanwhile."""
+    order = placement.order
+    if order.undelivered_tries == MAX_FAILURES:  # check once whether the venue has suspended the market
+        state.recheck_markets(POLL_NS)
+
+    if state.now < state.shared_rate_limit_until:  # reads meet a rate limit too
+        max_tries = URGENT_TRIES
+        precedence_ns = 2 * POLL_NS
+    else:
+        max_tries = INSISTENT_TRIES
+        precedence_ns = POLL_NS
+
+    # If the venue throttles the returning stop too, the closing order keeps precedence for a while. Otherwise, placing
+    # and canceling the stop could use up a rate limit for ever.
+    keeps_precedence = False
+    for stop in instrument.orders.values():
+        this_rejection = 1 if stop is order else 0  # a triggered stop's count includes its market order
+        if stop.role == "stop" and state.times_throttled(Place, stop.request.id) > this_rejection:
+            keeps_precedence |= state.now < state.backoffs[Place, stop.request.id].until + precedence_ns
+
+    if order.undelivered_tries > max_tries or not keeps_precedence:
+        let_stop_return(instrument, placement, state.now + min(order.undelivered_tries * NS_PER_S, POLL_NS))
+
+
+def _end_rejected_entry(state: ExecutorState, entry: RequestedOrder, rejection: Refusal) -> None:
+    """End an entry that the venue has rejected. A lack of funds also raises an alert."""
+    if rejection.kind == "forbidden":  # such as a short sale of a stock that cannot be borrowed today
+        log.end_order(state, entry, OrderCanceled, f"{DECLINED}the venue forbids it: {rejection.reason}")
+        return
+    log.end_order(state, entry, OrderRejected, rejection.reason)
+    if rejection.kind == "funds":
+        text = "the account cannot pay for an entry"
+        advice = "Fund it, or lower the book's `cash`."
+        log.report_mismatch(state, VenueMismatch("balance", entry.request.instrument, text, advice, halts=False))
+
+
+def schedule_retry_after_end(
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    placement: TrackedPlacement,
+    report: OrderReport,
+    *,
+    is_young: bool,
+) -> None:
+    """Decide when an order is tried again, given the venue's report that its placement has ended.
+
+    If the venue has ended it unasked and unfilled, the position is checked again too. That counts as a failure only if
+    the placement `is_young`: less than a minute old.
+    """
+    order = placement.order
+    if placement.status in ("sent", "open") and report.filled == ZERO:  # the executor has asked for no cancel
+        instrument.mark_position_stale()
+        instrument.require_share_count()
+        instrument.has_outside_activity |= order.role == "stop" and report.status == "canceled"
+
+        # These three are no failures: a limit was missed, a lost exit may have closed the position, or an earlier
+        # executor has canceled the stop to make room for one that was just found.
+        has_missed_its_price = order.is_limit_exit and placement.is_immediate
+        may_be_flat = order.role == "stop" and bool(instrument.orders_with_lost_close)
+        may_be_replaced = state.now < instrument.stop_adopted_at + POLL_NS
+        if has_missed_its_price or may_be_flat:
+            _delay_retry(placement, state.now + FAST_POLL_NS)
+        elif is_young and not may_be_replaced:
+            count_failure(state, placement)
+    elif placement.status == "canceling" and placement.is_immediate_close and order.is_limit_exit:
+        _delay_retry(placement, state.now + POLL_NS)  # the executor has ended an immediate-or-cancel order itself
+
+
+def let_stop_return(instrument: TradedInstrument, placement: TrackedPlacement, until: int) -> None:
+    """Put off a closing order that fails to arrive until `until`, so that the stop which made room for it returns."""
+    order = placement.order
+    is_closing = placement.is_immediate_close or (placement.is_in_auction and order.role == "exit")
+    may_overlap_stop = order.role == "exit" and instrument.is_capped_by_reduce_only
+    can_stop_rest = instrument.market.has_stops and (order.role != "stop" or order.may_rest)
+    if is_closing and not may_overlap_stop and can_stop_rest:
+        order.retry_at = until
+
+
+def count_failure(state: ExecutorState, placement: TrackedPlacement) -> None:
+    """Count a failure of a placement's order, and delay its next try by a second per failure, up to `POLL_NS`."""
+    order = placement.order
+    is_log_down = state.log_outage_since != 0
+
+    # A triggered stop's failure to rest does not count, since `failures` is then about its market order. During an
+    # outage of the log no market order can take over, so every failure counts, and the first retries come fast.
+    if is_log_down or not placement.is_fallback_stop:
+        order.failures += 1
+    wait_s = 1 if is_log_down and order.failures < URGENT_TRIES else max(order.failures, 1)
+    _delay_retry(placement, state.now + min(wait_s * NS_PER_S, POLL_NS))
+
+
+def _delay_retry(placement: TrackedPlacement, until: int) -> None:
+    """Delay the next try of a placement's order. A triggered stop has separate timers for resting and for closing."""
+    if placement.is_fallback_stop:
+        placement.order.retry_resting_at = until
+    else:
+        placement.order.retry_at = until

@@ -19,7 +19,7 @@ KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")
 
 
 def kill(**steps: mock.Mock) -> CommandOutcome:
-    working = {"publisher": mock.Mock(), "_await_entry": mock.Mock(return_value=CommandOutcome(seq=7))}
+    working = {"publisher": mock.Mock(), "_await_outcome": mock.Mock(return_value=CommandOutcome(seq=7))}
     with mock.patch.object(kafka_log, "bounds_of", return_value={}):
         event_log = kafka_log.KafkaLog(Kafka())
         vars(event_log).update(working | steps)
@@ -30,7 +30,7 @@ def kill(**steps: mock.Mock) -> CommandOutcome:
     ("step", "error", "status"),
     [
         ("publisher", UnconfirmedError, "sent"),
-        ("_await_entry", KafkaError, "sent"),
+        ("_await_outcome", KafkaError, "sent"),
         ("watcher", KafkaError, "journaled"),
     ],
 )

@@ -48,9 +48,9 @@ SMALL: dict[object, dict[str, object]] = {
     },
     host: {"REMEMBERED_IDS": 20},
     strategy: {"MAX_SKEW_NS": NS_PER_S},
-    store: {"PAGE": 17},
-    parquet_tier: {"OVERLAP_ROWS": 2, "PAGE": 17, "PRUNED_ROWS": 40},
-    log: {"PAGE": 17, "MIN_WINDOW": 10, "SAVE_EVERY_NS": 5 * NS_PER_S},
+    store: {"PAGE_ROWS": 17},
+    parquet_tier: {"OVERLAP_ROWS": 2, "PAGE_ROWS": 17, "PRUNED_ROWS": 40},
+    log: {"PAGE_ROWS": 17, "MIN_WINDOW": 10, "SAVE_EVERY_NS": 5 * NS_PER_S},
     live_timelines: {"RECENT_ORDERS": 3},
 }
 

@@ -1,4 +1,8 @@
-"""A running book, fed with journal records, and the journal position that its state reflects."""
+"""Feeds one book its journal records, on Kafka or in an embedded log. `BookRunner.feed` leads to `agents.step`.
+
+Around the pure desk, the runner keeps what live trading needs: the `seq` that the state reflects, a hash of the output,
+the requests that await an executor's answer, and the failure that has stopped the book.
+"""
 
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
@@ -30,7 +34,7 @@ from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.workers.desk.executor_watch import ExecutorWatch
 from quorum.streams.workers.desk.progress import processed
-from quorum.streams.workers.desk.valuation import MOST_NAMED, value_of
+from quorum.streams.workers.desk.valuation import MAX_NAMED_INSTRUMENTS, value_of
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
@@ -42,19 +46,19 @@ Write-offs are excluded, because a late repeat could remove a newer position fro
 
 
 class BookRunnerState(msgspec.Struct, frozen=True):
-    """The content of a desk's snapshot: the encoded book, counts of its output, and the software that wrote it."""
+    """The content of a desk's snapshot: the encoded book, and the attributes of its `BookRunner`."""
 
-    book: bytes
-    orders: int
-    requests: int
-    outputs: bytes
+    encoded_book: bytes = msgspec.field(name="book")
+    order_count: int = msgspec.field(name="orders")
+    question_count: int = msgspec.field(name="requests")
+    output_hash: bytes = msgspec.field(name="outputs")
     software: Software
     unanswered: list[Repeatable] = []
-    strategy_needs: int = 0
-    unheard: list[OrderRequested] = []
-    """Only in a state of 0.4.0, which has no `executor`."""
-    executor: ExecutorWatch | None = None
-    halts: dict[str, str] = {}
+    strategy_bars_needed: int = msgspec.field(name="strategy_needs", default=0)
+    orders_without_answer: list[OrderRequested] = msgspec.field(name="unheard", default_factory=list)
+    """Only a state of 0.4.0 has these here, because it has no `executor_watch`."""
+    executor_watch: ExecutorWatch | None = msgspec.field(name="executor", default=None)
+    halt_reasons: dict[str, str] = msgspec.field(name="halts", default_factory=dict)
 
 
 class _MovedToDesk(msgspec.Struct):
@@ -69,32 +73,38 @@ class _StateOf050(msgspec.Struct):
 
 
 def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
-    """Yield the desk's requests that still await an executor's answer, counting the answers in `records`.
+    """Yield the requests among the desk's `events` that still await the answer of Quorum's executor.
 
-    Requests to a user's own executor are left out. Such an executor may recognize repeats only from topic `orders`, and
-    would place an order twice if that topic had lost the original.
+    `records` are the journal records that the desk has just applied, which may contain answers.
     """
     for event in events:
-        if isinstance(event, Repeatable):
-            _, _, venue = event.instrument.partition("@")
-            account = desk.book.accounts.get(venue)
-            if account and account.kind != "own" and _is_awaited(desk, event, records):
-                yield event
+        if not isinstance(event, Repeatable):
+            continue
+
+        # A user's own executor may recognize repeats only from the topic `orders`, and would place an order twice if
+        # that topic had lost the original. So nothing is repeated for it.
+        _, _, venue = event.instrument.partition("@")
+        account = desk.book.accounts.get(venue)
+        if account and account.kind != "own" and _awaits_answer(desk, event, records):
+            yield event
 
 
-def _is_awaited(desk: Desk, request: Repeatable, records: Sequence[Event]) -> bool:
-    """Return whether a request still needs an executor's answer, after the journal `records`."""
+def _awaits_answer(desk: Desk, request: Repeatable, records: Sequence[Event]) -> bool:
+    """Return whether a request still needs an executor's answer, after the desk has applied the journal `records`."""
+    # An executor answers a corporate action such as a split with `OtherHoldingChanged`. A dividend needs no answer.
     if isinstance(request, CorporateActionApplied):
-        followed = (each.cause for each in records if isinstance(each, OtherHoldingChanged))
-        return request.action != "dividend" and request.id not in followed
+        answered_ids = (record.cause for record in records if isinstance(record, OtherHoldingChanged))
+        return request.action != "dividend" and request.id not in answered_ids
 
     instrument = desk.instruments.get(request.instrument)
     if instrument is None:
         return False
-    working = instrument.orders.working | instrument.orders.protective
+    open_orders = instrument.orders.working | instrument.orders.protective
+
+    # A cancel is answered once its order has ended, and an order once it is accepted, has a fill or has ended.
     if isinstance(request, CancelRequested):
-        return request.order in working
-    order = working.get(request.id)
+        return request.order in open_orders
+    order = open_orders.get(request.id)
     return order is not None and not (order.is_accepted or order.has_filled)
 
 
@@ -105,25 +115,25 @@ class BookRunner:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
         self.name = name
         self.running = RunningBook(name, book)
-        self._commit = this_commit()  # now, before the checkout can move on
+        self._git_commit = this_commit()  # now, before the checkout can move on
         self.software = this_software()
         """Software that produced the state."""
         self.seq = 0
         """Last journal record that the state reflects."""
         self.now = 0
         self.orders = 0
-        """Number of orders and cancels requested so far."""
+        """Number of orders and cancels requested so far. Like `requests`, it is named as in a progress report."""
         self.requests = 0
         """Number of questions sent to models so far."""
-        self.outputs = b""
+        self.output_hash = b""
         """Chained hash of the ids of all events emitted so far."""
         self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
-        self.executor = ExecutorWatch()
-        self._halts: dict[str, str] = {}
+        self._executor_watch = ExecutorWatch()
+        self._halt_reasons: dict[str, str] = {}
         """By breaker that halts the whole book, the text of its alert. Readers of `alerts` may no longer find it."""
         self.failure: ProcessingFailed | None = None
-        self._strategy_needs = 0
+        self._strategy_bars_needed = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
 
     @property
@@ -140,30 +150,34 @@ class BookRunner:
         )
 
     def feed(self, records: Sequence[Event]) -> list[Event]:
-        """Process records in order, skipping those already processed, and return the resulting events.
+        """Apply journal records to the book in order, skipping those already applied, and return the resulting events.
 
-        After a failure, the last event reports it, and the state remains as it was before the failed or missing record.
+        If a record is missing or cannot be applied, the book stops before it, and the last event reports that.
         """
-        new = [record for record in records if record.seq > self.seq]
-        if not new or self.failure is not None:
+        new_records = [record for record in records if record.seq > self.seq]
+        if not new_records or self.failure is not None:
             return []
-        if new[0].seq != self.seq + 1:
-            reason = f"record {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
-            return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
+
+        # A missing record may be a fill or a kill, so the book must not go on without it.
+        first = new_records[0]
+        if first.seq != self.seq + 1:
+            reason = f"record {first.seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
+            return [self.stop(StoppedError("journal", first.id, self.seq + 1, reason), first.observed_at)]
 
         emitted: list[Event] = []
         try:
-            for record in new:
-                emitted += self._process(record)
+            for record in new_records:
+                emitted += self._apply(record)
         except StoppedError as error:
-            emitted.append(self.stop(error, new[-1].observed_at))
+            emitted.append(self.stop(error, new_records[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
-            emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
+            emitted.append(self.stop(StoppedError("desk", first.id, self.seq + 1, reason), new_records[-1].observed_at))
 
+        # Requests to a real venue are kept until they are answered, so that they can be sent again.
         desk = self.running.desk
         if desk and desk.book.accounts:
-            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new))
+            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new_records))
 
         # The progress report has these counts and this hash, so that another desk can compare its output.
         topics = [TOPIC_OF[type(event)] for event in emitted]
@@ -171,44 +185,49 @@ class BookRunner:
         self.requests += topics.count(REQUESTS)
         for event in emitted:
             if type(event) is not ProcessingFailed:  # it belongs to a record that has not been processed
-                self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
+                self.output_hash = blake2b(self.output_hash + event.id.encode(), digest_size=16).digest()
         return emitted
 
-    def _process(self, record: Event) -> list[Event]:
+    def _apply(self, record: Event) -> list[Event]:
         """Apply one journal record and return its events. Track the executor, halts and the strategy's warm-up."""
-        before = self.running.desk
-        events = self.running.process(record)
+        desk_before = self.running.desk
+        events = self.running.process(record)  # new settings replace the desk
         desk = self.running.desk
         self.seq = record.seq
         self.now = record.observed_at
 
+        # Most prices cause no event, and then there is nothing to track.
         if desk and (events or type(record) not in MARKET_EVENTS):
-            self.executor.follow(desk, record, events)
-            self._follow_halts(events)
+            self._executor_watch.track(desk, record, events)
+            self._track_halts(events)
 
+        # A strategy says in each answer how many bars it still needs. Until a new one has answered, it needs one.
         if type(record) is TargetsStated:
-            self._strategy_needs = record.bars_needed
-        elif desk is not before and desk:
-            has_new_strategy = before is None or strategy_settings(before.book) != strategy_settings(desk.book)
+            self._strategy_bars_needed = record.bars_needed
+        elif desk is not desk_before and desk:
+            has_new_strategy = desk_before is None or strategy_settings(desk_before.book) != strategy_settings(
+                desk.book
+            )
             if has_new_strategy:
-                self._strategy_needs = int(desk.awaits_answers)
+                self._strategy_bars_needed = 1 if desk.awaits_answers else 0
         return events
 
-    def _follow_halts(self, events: Sequence[Event]) -> None:
-        """Remember why a breaker has halted the book, until it is reset. `events` follow from one journal record."""
-        for place, event in enumerate(events):
+    def _track_halts(self, events: Sequence[Event]) -> None:
+        """Remember why a breaker has halted the whole book, until it is reset. `events` follow from one record."""
+        for index, event in enumerate(events):
             if type(event) is BreakerReset and event.key == self.name:
-                self._halts.pop(event.rule, None)
+                self._halt_reasons.pop(event.rule, None)
             elif type(event) is BreakerTripped and event.key == self.name and event.response in HALTING:
-                # A breaker with a limit alerts after it has tripped, and any other before.
-                beside = events[place + 1 : place + 2] if event.limit else events[max(place - 1, 0) : place]
-                text = next((each.text for each in beside if type(each) is AlertRaised), event.reason)
-                self._halts.setdefault(event.rule, text)
+                # The breaker's alert says it best. A breaker with a limit alerts after its trip, and any other before.
+                alert_index = index + 1 if event.limit else index - 1
+                alert = events[alert_index] if 0 <= alert_index < len(events) else None
+                reason = alert.text if type(alert) is AlertRaised else event.reason
+                self._halt_reasons.setdefault(event.rule, reason)
 
     def reminders(self) -> list[Event]:
         """Return the requests that the executor should get again, and the alerts about it that are due."""
         desk = self.running.desk
-        return self.executor.reminders(desk) if desk and self.failure is None else []
+        return self._executor_watch.reminders(desk) if desk and self.failure is None else []
 
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
@@ -227,16 +246,13 @@ class BookRunner:
             state_sha256=sha256(state).hexdigest(),
         )
 
-        # A state that is too large for one event is split over several.
-        return [
-            msgspec.structs.replace(
-                change,
-                id=f"{change.id}/{part}" if part else change.id,
-                part=part,
-                state=state[at : at + MAX_BLOB_BYTES],
-            )
-            for part, at in enumerate(range(0, len(state), MAX_BLOB_BYTES))
-        ]
+        # An audit continues from this state. One that is too large for one event is split over several.
+        events = []
+        for number, start in enumerate(range(0, len(state), MAX_BLOB_BYTES)):
+            event_id = change.id if number == 0 else f"{change.id}/{number}"
+            piece = state[start : start + MAX_BLOB_BYTES]
+            events.append(msgspec.structs.replace(change, id=event_id, part=number, state=piece))
+        return events
 
     def software_event(self, at: int) -> SoftwareChanged:
         """Return the event that records which software decides after the last record. `at` is the time in ns."""
@@ -245,30 +261,30 @@ class BookRunner:
             "seq": self.seq,
             "version": current.version,
             "code_sha256": current.code_sha256,
-            "commit": self._commit,
+            "commit": self._git_commit,
         }
         origin = f"{self.name}/{current.code_sha256}"
         return derived_event(SoftwareChanged, origin, "software", self.seq, book=self.name, at=at, **fields)
 
     def saved(self) -> StateSaved:
-        """Return the compressed state with the journal position that it reflects."""
-        saved = BookRunnerState(
-            self.running.snapshot(),
-            self.orders,
-            self.requests,
-            self.outputs,
-            self.software,
-            self.unanswered,
-            self._strategy_needs,
-            executor=self.executor,
-            halts=self._halts,
+        """Build a snapshot: the compressed state of the book and this runner, with the `seq` that it reflects."""
+        content = BookRunnerState(
+            encoded_book=self.running.snapshot(),
+            order_count=self.orders,
+            question_count=self.requests,
+            output_hash=self.output_hash,
+            software=self.software,
+            unanswered=self.unanswered,
+            strategy_bars_needed=self._strategy_bars_needed,
+            executor_watch=self._executor_watch,
+            halt_reasons=self._halt_reasons,
         )
-        state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
+        state = zlib.compress(msgspec.msgpack.encode(content), COMPRESSION)
         fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
         return derived_event(StateSaved, self.name, "desk-state", self.seq, book=self.name, at=self.now, **fields)
 
     def restore(self, saved: StateSaved) -> bool:
-        """Restore a saved state. Return False and change nothing if it is damaged, or unreadable to this software."""
+        """Restore a snapshot. Return False and change nothing if it is damaged, or unreadable to this software."""
         if saved.book != self.name or sha256(saved.state).hexdigest() != saved.state_sha256:
             return False
 
@@ -276,73 +292,87 @@ class BookRunner:
         try:
             encoded = zlib.decompress(saved.state)
             state = msgspec.msgpack.decode(encoded, type=BookRunnerState)
-            running.restore(state.book)
+            running.restore(state.encoded_book)
             if running.desk is None:  # saved by a version that could not read the settings
                 return False
         except msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error:
             return False
 
-        if moved := msgspec.msgpack.decode(encoded, type=_StateOf050).executor:
-            running.desk.has_outside_executor |= moved.is_own
-            running.desk.accounts.checksums |= moved.checksums
+        # Release 0.5.0 kept two fields in the executor's watch that now belong to the desk.
+        moved_fields = msgspec.msgpack.decode(encoded, type=_StateOf050).executor
+        if moved_fields:
+            running.desk.has_outside_executor |= moved_fields.is_own
+            running.desk.accounts.checksums |= moved_fields.checksums
+
+        # Release 0.4.0 had no such watch, but only a list of the orders without an answer.
+        executor_watch = state.executor_watch
+        if executor_watch is None:
+            executor_watch = ExecutorWatch(
+                orders_without_answer={order.id: order for order in state.orders_without_answer}
+            )
 
         self.running = running
-        self.software = state.software
-        self._strategy_needs = state.strategy_needs
-        self.orders = state.orders
-        self.requests = state.requests
-        self.outputs = state.outputs
         self.seq = saved.seq
         self.now = saved.observed_at
+        self.software = state.software
+        self.orders = state.order_count
+        self.requests = state.question_count
+        self.output_hash = state.output_hash
         self.unanswered = state.unanswered
-        self.executor = state.executor or ExecutorWatch(unheard={order.id: order for order in state.unheard})
-        self._halts = state.halts
+        self._executor_watch = executor_watch
+        self._halt_reasons = state.halt_reasons
+        self._strategy_bars_needed = state.strategy_bars_needed
         return True
 
     def processed(self) -> JournalProcessed:
-        """Return how far this book has come and when it next needs a clock event.
+        """Build the book's progress report: its `seq`, when it next needs a clock event, and a summary for the status.
 
-        The event's id contains the hash of all emitted event ids, so equal events mean equal output.
+        The report's id contains the hash of all emitted event ids, so equal reports mean equal output.
         """
-        needed = self.bars_needed
-        desk = self.running.desk
-        held = open_positions(desk) if desk else {}
-        listed = desk.instrument_list if desk else []
+        bars_needed = self.bars_needed
+        desk = self.running.desk  # None until the book has settings
+        instruments = desk.instrument_list if desk else []
+        positions = open_positions(desk) if desk else {}
         unbooked = unbooked_quantities(desk) if desk else {}
-        stalled = self.executor.stalled(desk) if desk else []
 
+        open_order_count = sum(
+            len(instrument.orders.working) + len(instrument.orders.protective) for instrument in instruments
+        )
+        stalled_orders = self._executor_watch.stalled_orders(desk) if desk else []
+        with_stalled_orders = dict.fromkeys(instrument.name for instrument, _ in stalled_orders)
+        traded_by_hand = [instrument.name for instrument in instruments if instrument.goal.is_manual]
+
+        # The lists of instruments are limited, because a report is published after almost every fetch.
         return processed(
-            derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
+            derived_id(f"{self.name}/{self.output_hash.hex()}", "desk", self.seq),
             self.name,
             self.seq,
             self.now,
             due=self.running.due,
             orders=self.orders,
             requests=self.requests,
-            bars_needed=needed,
-            warm_at=self.warm_at(needed),
-            gross_quantity=plain(total(each.copy_abs() for each in held.values())),
-            positions=held if len(held) <= MOST_NAMED else None,
-            working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
-            unanswered_since=self.executor.unanswered_since(desk) if desk else 0,
-            stalled=tuple(dict.fromkeys(instrument.name for instrument, _ in stalled))[:MOST_NAMED],
+            bars_needed=bars_needed,
+            warm_at=self.warm_at(bars_needed),
+            gross_quantity=plain(total(position.copy_abs() for position in positions.values())),
+            positions=positions if len(positions) <= MAX_NAMED_INSTRUMENTS else None,
+            working_orders=open_order_count,
+            unanswered_since=self._executor_watch.unanswered_since(desk) if desk else 0,
+            stalled=tuple(with_stalled_orders)[:MAX_NAMED_INSTRUMENTS],
             own_executor=bool(desk and desk.has_outside_executor and not desk.book.accounts),
-            halts=dict(self._halts) or None,
+            halts=dict(self._halt_reasons) or None,
             unbooked=unbooked or None,
-            manual=tuple(each.name for each in listed if each.goal.is_manual)[:MOST_NAMED],
-            locked=tuple(islice(locked_symbols(desk), MOST_NAMED)) if desk else (),
+            manual=tuple(traded_by_hand[:MAX_NAMED_INSTRUMENTS]),
+            locked=tuple(islice(locked_symbols(desk), MAX_NAMED_INSTRUMENTS)) if desk else (),
             valuation=value_of(desk) if desk else None,
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
-        """Return whether this desk has emitted the same events as the desk that wrote the report `published`.
-
-        The warm-up estimates and the fields that describe positions, orders and halts are not compared, because a
-        report may lack them.
-        """
-        own = self.processed()
-        compared = "id", "seq", "observed_at", "due", "orders", "requests"
-        return all(getattr(own, name) == getattr(published, name) for name in compared)
+        """Return whether this desk has emitted the same events as the one that wrote the report `published`."""
+        # The id contains a hash of all emitted events. The summary for the status is not compared, because an older
+        # report may lack it.
+        progress = self.processed()
+        compared_fields = "id", "seq", "observed_at", "due", "orders", "requests"
+        return all(getattr(progress, field) == getattr(published, field) for field in compared_fields)
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Build the error for an upgrade in which the new version does not reproduce the old one's last decisions."""
@@ -351,24 +381,28 @@ class BookRunner:
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
             " saves its state, then start this one"
         )
-        return StoppedError("software", published.id, published.seq + 1, reason)  # an earlier one counts as overcome
+        # The failure is put after the published progress, because one before it would count as overcome.
+        return StoppedError("software", published.id, published.seq + 1, reason)
 
     @property
     def bars_needed(self) -> int:
         """The number of further bars that the book needs to warm up. A strategy file reports its own number."""
         desk = self.running.desk
         if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
-            return self._strategy_needs
+            return self._strategy_bars_needed
+
+        # A built-in rule is warm once the instrument with the fewest bars has enough for its indicators.
         fewest_bars = min(instrument.market.bars for instrument in desk.instrument_list)
-        return max(self._strategy_needs, indicators.bars_needed(desk.book) - fewest_bars)
+        return max(self._strategy_bars_needed, indicators.bars_needed(desk.book) - fewest_bars)
 
-    def warm_at(self, needed: int) -> int:
-        """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.
+    def warm_at(self, bars_needed: int) -> int:
+        """Return when `bars_needed` more bars will have closed, if one closes in every interval.
 
-        Assumes that a bar closes in every interval.
+        Return 0 if none are needed, or if the book has not begun.
         """
         desk = self.running.desk
-        if desk is None or not needed or not self.now:
+        if desk is None or bars_needed == 0 or self.now == 0:
             return 0
         bar_ns = desk.book.features.bar_s * NS_PER_S
-        return min((self.now // bar_ns + needed) * bar_ns, LATEST_NS - 1)
+        last_bar_closes_at = (self.now // bar_ns + bars_needed) * bar_ns
+        return min(last_bar_closes_at, LATEST_NS - 1)  # an event can carry no later time

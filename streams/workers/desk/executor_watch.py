@@ -1,6 +1,6 @@
 """Watches a live book's executor: which answers it owes, and which orders it has not ended.
 
-Nothing here changes a decision. It follows the journal and the desk's events, repeats requests that may have been lost,
+Nothing here changes a decision. It tracks the journal and the desk's events, repeats requests that may have been lost,
 and tells the operator.
 """
 
@@ -30,119 +30,144 @@ STALLED_NS = 60 * NS_PER_S
 
 
 class ExecutorWatch(msgspec.Struct):
-    """What a book's executor owes. It is saved with the desk's state. Times are in ns."""
+    """What a book's executor owes. It is saved with the desk's state. Each dictionary's keys are ids."""
 
-    unheard: dict[str, OrderRequested] = {}
-    """By id, the orders of which no executor has reported anything."""
-    cancels: dict[str, CancelRequested] = {}
+    orders_without_answer: dict[str, OrderRequested] = msgspec.field(name="unheard", default_factory=dict)
+    """The orders of which no executor has reported anything."""
+    pending_cancels: dict[str, CancelRequested] = msgspec.field(name="cancels", default_factory=dict)
     """By order, the cancels that have not ended it yet."""
-    ends_at: dict[str, int] = {}
-    """By order, from when its end is due. An order that may rest is left out."""
-    repeat_at: dict[str, int] = {}
+    should_end_at: dict[str, int] = msgspec.field(name="ends_at", default_factory=dict)
+    """By order, the time from which it should have ended. An order that may rest is left out."""
+    next_repeat_at: dict[str, int] = msgspec.field(name="repeat_at", default_factory=dict)
     """By request, when it is next sent again."""
-    reported: dict[str, None] = {}
-    """The stalled orders of which the operator has been told."""
+    alerted_orders: dict[str, None] = msgspec.field(name="reported", default_factory=dict)
+    """The stalled orders about which the operator has been alerted."""
 
-    def follow(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
-        """Take note of a journal record that the desk has applied, and of the events that it has caused."""
+    def track(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
+        """Update what the executor owes, after the desk has applied a journal record and emitted `events` for it."""
         if isinstance(record, OrderAnswer) and record.key in desk.instruments:
-            self._follow_answer(desk, record)
+            self._track_answer(desk.instruments[record.key], record, desk.now)
 
         for event in events:
             if type(event) is OrderRequested:
-                self.unheard[event.id] = event
-                if ends_at := _end_of(event):
-                    self.ends_at[event.id] = ends_at
+                self.orders_without_answer[event.id] = event
+                should_end_at = _expected_end(event)
+                if should_end_at > 0:  # 0 if it may rest
+                    self.should_end_at[event.id] = should_end_at
             elif type(event) is CancelRequested:
-                self.cancels[event.order] = event
+                self.pending_cancels[event.order] = event
 
-    def _follow_answer(self, desk: Desk, answer: OrderAnswer) -> None:
-        orders = desk.instruments[answer.key].orders
-        order = orders.working.get(answer.order) or orders.protective.get(answer.order)
-        self.unheard.pop(answer.order, None)
+    def _track_answer(self, instrument: InstrumentState, answer: OrderAnswer, now: int) -> None:
+        """Record that the executor has answered for an order, and stop watching the order if that has ended it."""
+        self.orders_without_answer.pop(answer.order, None)
+        order = instrument.orders.working.get(answer.order) or instrument.orders.protective.get(answer.order)
         if order is None:  # it has ended
-            for by_order in self.cancels, self.ends_at, self.reported:
+            for by_order in self.pending_cancels, self.should_end_at, self.alerted_orders:
                 by_order.pop(answer.order, None)
+            return
 
-        # An order that is filling makes progress. A stop or a take-profit has then become a market order.
-        elif isinstance(answer, OrderFilled) and (order.protects or order.id in self.ends_at):
-            self.ends_at[order.id] = max(self.ends_at.get(order.id, 0), desk.now)
+        # A fill is progress, so the order's time starts again. A stop or a take-profit has then become a market order.
+        if isinstance(answer, OrderFilled) and (order.protects or order.id in self.should_end_at):
+            self.should_end_at[order.id] = max(self.should_end_at.get(order.id, 0), now)
 
     # What is overdue
 
     def unanswered_since(self, desk: Desk) -> int:
         """Return since when an order has been without its first answer; 0 if none is."""
-        return min((since for _, since in self._unanswered(desk)), default=0)
+        return min((owed_since for _, owed_since in self._owed_answers(desk)), default=0)
 
-    def _unanswered(self, desk: Desk) -> Iterator[tuple[OrderRequested, int]]:
-        """Yield the open orders that have had no answer, each with the time from which that is owed."""
-        for instrument, order in _open_orders(desk) if self.unheard else ():
-            request = self.unheard.get(order.id)
+    def _owed_answers(self, desk: Desk) -> Iterator[tuple[OrderRequested, int]]:
+        """Yield the open orders that have had no answer, each with the time from which the executor owes one."""
+        if not self.orders_without_answer:
+            return
+        for instrument, order in _open_orders(desk):
+            request = self.orders_without_answer.get(order.id)
             if request is None:
                 continue
             if not order.protects:
-                yield request, _due_at(request)
+                yield request, _answer_owed_from(request)
 
             # A stop needs no answer until its entry has filled, and may wait for the open, as after a split.
             elif _guards_position(instrument, order):
                 calendar = instrument.calendar
                 yield request, calendar.opens_at(request.observed_at) if calendar else request.observed_at
 
-    def stalled(self, desk: Desk) -> list[tuple[InstrumentState, Order]]:
-        """Return the orders that the executor has taken, and that should have ended a minute of trading time ago."""
-        found = []
-        for instrument, order in () if desk.is_simulated else _open_orders(desk):
-            cancel = self.cancels.get(order.id)
-            times = [at for at in (self.ends_at.get(order.id), cancel and cancel.observed_at) if at]
-            if not times or order.id in self.unheard:
+    def stalled_orders(self, desk: Desk) -> list[tuple[InstrumentState, Order]]:
+        """Return the orders that the executor has answered, and that should have ended a minute of trading time ago."""
+        if desk.is_simulated:
+            return []
+
+        stalled = []
+        for instrument, order in _open_orders(desk):
+            # An order should end at its expected time, or as soon as it is canceled. One without either may rest.
+            cancel = self.pending_cancels.get(order.id)
+            canceled_at = cancel.observed_at if cancel else 0
+            deadlines = [at for at in (self.should_end_at.get(order.id, 0), canceled_at) if at > 0]
+            if not deadlines or order.id in self.orders_without_answer:
                 continue
-            if clock_of(instrument.calendar).age(min(times), desk.now) >= STALLED_NS:
-                found.append((instrument, order))
-        return found
+
+            # No order can end while its market is closed, so that time does not count.
+            if clock_of(instrument.calendar).age(min(deadlines), desk.now) >= STALLED_NS:
+                stalled.append((instrument, order))
+        return stalled
 
     def reminders(self, desk: Desk) -> list[Event]:
-        """Return the alerts that are due, and the requests to send again. Call this after each batch of records."""
-        if not desk.is_simulated:
-            self._follow_stops(desk)
-        alerts = []
-        for instrument, order in self.stalled(desk):
-            if order.id not in self.reported:
-                self.reported[order.id] = None
-                alerts.append(_alert(desk, order.id, instrument.name, _about_stalled(instrument, order)))
-        return [*alerts, *self._repeats(desk)]
+        """Return an alert for each newly stalled order, and the requests to send again, and record them as sent.
 
-    def _follow_stops(self, desk: Desk) -> None:
-        """Expect the end of each stop for as long as the price is beyond it."""
+        Call this after each batch of journal records.
+        """
+        if not desk.is_simulated:
+            self._track_triggered_stops(desk)
+
+        alerts = []
+        for instrument, order in self.stalled_orders(desk):
+            if order.id not in self.alerted_orders:
+                self.alerted_orders[order.id] = None
+                alerts.append(_stalled_alert(desk.book.name, instrument.name, order, desk.now))
+        return [*alerts, *self._pop_due_repeats(desk)]
+
+    def _track_triggered_stops(self, desk: Desk) -> None:
+        """Expect each stop to fill for as long as the price is beyond it. One that does not will count as stalled."""
         for instrument, order in _open_orders(desk):
             if order.params.role != "stop" or order.has_filled:
                 continue
             if _is_triggered(instrument, order):
-                self.ends_at.setdefault(order.id, desk.now)
+                self.should_end_at.setdefault(order.id, desk.now)
             else:
-                self.ends_at.pop(order.id, None)
+                self.should_end_at.pop(order.id, None)
 
-    def _repeats(self, desk: Desk) -> list[Event]:
-        """Return the overdue exits and cancels of closing orders, since no other exit is sent until they are answered.
+    def _pop_due_repeats(self, desk: Desk) -> list[Event]:
+        """Return the unanswered exits, and cancels of closing orders, that are due to be sent again. Schedule the next.
 
-        They keep their ids, so no executor follows one twice.
+        The desk sends no other exit until they are answered, so losing one would leave a position open. They keep their
+        ids, so no executor acts on one twice.
         """
-        owed: list[tuple[Event, int]] = [(x, since) for x, since in self._unanswered(desk) if x.role == "exit"]
-        for _, order in () if desk.is_simulated else _open_orders(desk):
-            is_closing = order.params.role == "exit" or order.has_stalled
-            if is_closing and (cancel := self.cancels.get(order.id)):
-                owed.append((cancel, cancel.observed_at))
-        self.repeat_at = {request.id: self.repeat_at.get(request.id, since + REPEAT_NS) for request, since in owed}
+        owed: list[tuple[Event, int]] = [
+            (request, owed_since) for request, owed_since in self._owed_answers(desk) if request.role == "exit"
+        ]
+        if not desk.is_simulated:
+            for _, order in _open_orders(desk):
+                is_closing = order.params.role == "exit" or order.has_stalled
+                if is_closing and order.id in self.pending_cancels:
+                    cancel = self.pending_cancels[order.id]
+                    owed.append((cancel, cancel.observed_at))
+
+        # Requests that have been answered leave the schedule, and new ones get their first time.
+        self.next_repeat_at = {
+            request.id: self.next_repeat_at.get(request.id, owed_since + REPEAT_NS) for request, owed_since in owed
+        }
 
         # The next wait is as long as the whole wait so far, so it doubles.
-        overdue = []
-        for request, since in owed:
-            if self.repeat_at[request.id] <= desk.now:
-                self.repeat_at[request.id] = desk.now + min(desk.now - since, LONGEST_REPEAT_NS)
-                overdue.append(request)
-        return overdue
+        repeats = []
+        for request, owed_since in owed:
+            if self.next_repeat_at[request.id] <= desk.now:
+                self.next_repeat_at[request.id] = desk.now + min(desk.now - owed_since, LONGEST_REPEAT_NS)
+                repeats.append(request)
+        return repeats
 
 
 def _open_orders(desk: Desk) -> Iterator[tuple[InstrumentState, Order]]:
+    """Yield each of the book's working and protective orders, with its instrument."""
     for instrument in desk.instrument_list:
         orders = instrument.orders
         if orders.working or orders.protective:
@@ -150,20 +175,20 @@ def _open_orders(desk: Desk) -> Iterator[tuple[InstrumentState, Order]]:
                 yield instrument, order
 
 
-def _due_at(order: OrderRequested) -> int:
+def _answer_owed_from(order: OrderRequested) -> int:
     """Return from when an executor owes an answer to an order."""
     return max(order.observed_at, order.place_from)
 
 
-def _end_of(order: OrderRequested) -> int:
-    """Return when an order should end by its own terms; 0 if it may rest."""
+def _expected_end(order: OrderRequested) -> int:
+    """Return when an order should have ended without a cancel; 0 if it may rest."""
     if order.order_type != "market":
         return order.expires_at
-    return order.auction_at if order.auction else _due_at(order)
+    return order.auction_at if order.auction else _answer_owed_from(order)
 
 
 def _guards_position(instrument: InstrumentState, protective: Order) -> bool:
-    """Return whether the entry of a stop or a take-profit has filled, and is still held."""
+    """Return whether the entry of a stop or a take-profit has filled, and its lot is still open."""
     lot = instrument.orders.lots.get(protective.protects)
     return bool(lot and lot.quantity)
 
@@ -174,20 +199,20 @@ def _is_triggered(instrument: InstrumentState, stop: Order) -> bool:
     if not (stop.level and stop.level.price and _guards_position(instrument, stop)):
         return False
     is_newer = market.priced_at > max(stop.placed_at, instrument.filled_at)
+    # A sell stop has the side -1 and triggers below its level; a buy stop triggers above.
     return is_newer and stop.params.side * (market.price - float(stop.level.price)) > 0
 
 
-def _about_stalled(instrument: InstrumentState, order: Order) -> str:
-    what = "answered the cancel of" if order.is_canceling else "ended"
+def _stalled_alert(book: str, instrument: str, order: Order, now: int) -> AlertRaised:
+    """Build the critical alert that the executor has not ended an order in time.
+
+    Its id depends only on the order, so a restart does not raise it twice.
+    """
+    omission = "answered the cancel of" if order.is_canceling else "ended"
     role = role_name(order.params.role)
-    return (
-        f"{instrument.name}: the executor has not {what} the {role} {order.id}, which was due a minute ago; read its"
+    text = (
+        f"{instrument}: the executor has not {omission} the {role} {order.id}, which was due a minute ago; read its"
         " log, and check the position at the venue (docs/runbook.md#no-venue)"
     )
-
-
-def _alert(desk: Desk, about: str, key: str, text: str) -> AlertRaised:
-    """Return a critical alert. Its id depends only on what it is `about`, so a restart does not raise it twice."""
-    name = desk.book.name
-    fields = {"key": key, "severity": "critical", "text": text, "kind": "venue"}
-    return derived_event(AlertRaised, about, f"{name}/executor-watch", 0, book=name, at=desk.now, **fields)
+    fields = {"key": instrument, "severity": "critical", "text": text, "kind": "venue"}
+    return derived_event(AlertRaised, order.id, f"{book}/executor-watch", 0, book=book, at=now, **fields)

@@ -23,7 +23,7 @@ from quorum.streams.workers.desk.batches import RecordBatch
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots
 from quorum.streams.workers.desk.standing import standing_of
-from quorum.streams.workers.desk.valuation import is_blind
+from quorum.streams.workers.desk.valuation import lacks_essential_prices
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 """Time between two rounds of snapshots. A round goes through all books of the partition."""
@@ -175,7 +175,7 @@ class DeskPartition:
 
                 desk = runner.running.desk
                 value = progress.valuation
-                if desk and value and not runner.running.is_retired and is_blind(desk, value):
+                if desk and value and not runner.running.is_retired and lacks_essential_prices(desk, value):
                     self.books_without_prices[book] = value
                 else:
                     self.books_without_prices.pop(book, None)

@@ -1,6 +1,6 @@
 """Saves states in the background and restores them. A failed save does not stop a book.
 
-It is logged and counted. Recovery then starts from an older state and takes longer.
+The failure is logged and counted. Recovery then starts from an older state and takes longer.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -59,96 +59,107 @@ def restore(
 ) -> dict[str, int]:
     """Restore each of `books` from its newest intact snapshot, and return the journal offsets to resume from, by key.
 
-    A book without a snapshot resumes at its first record. Snapshots of desks and strategies are skipped if the journal
-    no longer has their record, as after it was restored to an earlier point. The topic is read once for all books.
+    A book without a snapshot resumes at its first record. The topic is read once for all books, from its end.
 
-    With `before`, snapshots that resume at a later offset are skipped too. `since_upgrade` exempts the snapshot taken
-    at the last software upgrade, because this version cannot repeat the decisions before it.
+    With `before`, snapshots that resume at a later offset are skipped. `since_upgrade` exempts the snapshot taken at
+    the last software upgrade, because this version cannot repeat the decisions before it.
     """
     if not books:
         return {}
 
-    starts: dict[str, int] = {}
-    pending = {key.encode(): key for key in books}
+    resume_offsets: dict[str, int] = {}
+    unrestored = {key.encode(): key for key in books}
     pieces: dict[bytes, Message] = {}
     for message in backwards(kafka, topic, partition):
-        # A snapshot's pieces are written after it, so they are found first.
+        # A large snapshot's further pieces are written after it, so they are found first.
         raw_key = message.key() or b""
         if PIECE.encode() in raw_key:
             pieces[raw_key] = message
             continue
 
-        key = pending.get(raw_key.removesuffix(UPGRADE.encode()))
-        at = resume_offset(header_of(message, OFFSET))
-        is_in_reach = before is None or 0 <= at <= before
+        key = unrestored.get(raw_key.removesuffix(UPGRADE.encode()))
+        offset = resume_offset(header_of(message, OFFSET))  # -1 if the snapshot does not say
+        is_early_enough = before is None or 0 <= offset <= before
         is_exempt = since_upgrade and raw_key.endswith(UPGRADE.encode())
-        if key is None or not (is_in_reach or is_exempt):
+        if key is None or not (is_early_enough or is_exempt):
             continue
 
+        # The state of a desk or a strategy is useless if the journal no longer has the record that it reflects.
         saved = read_trusted(message, StateSaved)
-        if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
+        if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, offset):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
-        if saved is not None and books[key].restore(_whole(saved, pieces)):
-            starts[key] = max(0, at)
-            del pending[key.encode()]
+
+        if saved is not None and books[key].restore(_join_pieces(saved, pieces)):
+            resume_offsets[key] = max(0, offset)
+            del unrestored[key.encode()]
         else:
             log.error("snapshot skipped: it is damaged, or this version cannot read it", extra={"key": key})
-        if not pending:
+        if not unrestored:
             break
 
-    return starts | {key: start_of_book(kafka, books[key].name) for key in pending.values()}
+    return resume_offsets | {key: start_of_book(kafka, books[key].name) for key in unrestored.values()}
 
 
-def _whole(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
-    """Return a state with the pieces that were written after it. If one is missing, its hash will not match."""
-    states = [first.state]
+def _join_pieces(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
+    """Return a snapshot with the states of its further `pieces`, which are given by key, appended to that of `first`.
+
+    If a piece is missing, the result does not match its hash, and restoring it fails.
+    """
+    chunks = [first.state]
     while True:
-        message = pieces.get(f"{first.key}{PIECE}{len(states)}".encode())
+        message = pieces.get(f"{first.key}{PIECE}{len(chunks)}".encode())
         piece = None if message is None else read_trusted(message, StateSaved)
+        # All pieces carry the hash of the whole state. One with another hash belongs to another snapshot.
         if piece is None or piece.state_sha256 != first.state_sha256:
             break
-        states.append(piece.state)
-    return replace(first, state=b"".join(states))
+        chunks.append(piece.state)
+    return replace(first, state=b"".join(chunks))
 
 
-def _pieces(kafka: Kafka, saved: StateSaved) -> Iterator[StateSaved]:
-    """Split a state into as many events as the cluster's limit on a record's size requires."""
-    size = (kafka.max_message_bytes - ENVELOPE_BYTES) * 3 // 4  # base64
-    for n, at in enumerate(range(0, len(saved.state) or 1, size)):
-        yield replace(saved, key=f"{saved.key}{PIECE}{n}" if n else saved.key, state=saved.state[at : at + size])
+def _split_into_pieces(saved: StateSaved, max_message_bytes: int) -> Iterator[StateSaved]:
+    """Split a snapshot into events that each fit into one Kafka record. The first keeps the snapshot's key."""
+    piece_bytes = (max_message_bytes - ENVELOPE_BYTES) * 3 // 4  # base64 turns three bytes into four
+    state_bytes = max(len(saved.state), 1)  # an empty state still needs its record
+    for number, start in enumerate(range(0, state_bytes, piece_bytes)):
+        key = saved.key if number == 0 else f"{saved.key}{PIECE}{number}"
+        yield replace(saved, key=key, state=saved.state[start : start + piece_bytes])
 
 
 def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:
-    """Return whether the journal has the record that a state reflects, and continues from there at `offset`.
+    """Return whether a snapshot fits the journal: it has the book's record `seq`, and continues from it at `offset`.
 
-    A journal that was restored to an earlier point gives the same numbers and offsets to other records.
+    A journal that was restored to an earlier point gives the same numbers and offsets to other records. So the record's
+    time must be the snapshot's `observed_at` too.
     """
-    if not seq:
+    if seq == 0:  # the snapshot reflects no record
         return True
     partition = partition_of(book)
-    place = JOURNAL, partition
-    _, end = bounds_of(kafka, [place], reached={place: offset})[place]
-    if offset > end:
+    journal_partition = JOURNAL, partition
+    _, end_offset = bounds_of(kafka, [journal_partition], reached={journal_partition: offset})[journal_partition]
+    if offset > end_offset:
         return False
 
-    # The book's last record before the offset must not be newer than the state.
-    earlier = reversed([*read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)])
-    last = next((head for raw in earlier for head in reversed(heads_of(raw)) if head.book == book), None)
-    if last and last.seq > seq:
+    # The book's last record before the offset must not be newer than the snapshot.
+    messages_before = [*read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)]
+    newest_first = (head for message in reversed(messages_before) for head in reversed(heads_of(message)))
+    previous = next((head for head in newest_first if head.book == book), None)
+    if previous and previous.seq > seq:
         return False
 
-    # The first record that is newer than the state must follow it without a gap, and the times must agree.
-    for raw in read_back(kafka, JOURNAL, partition, offset):
-        for head in heads_of(raw):
+    # The first record that is newer than the snapshot must follow it without a gap, and the times must agree.
+    for message in read_back(kafka, JOURNAL, partition, offset):
+        for head in heads_of(message):
             if head.book != book:
                 continue
             if head.seq > seq:
                 is_next = head.seq == seq + 1
-                times_agree = last.observed_at == observed_at if last else head.observed_at >= observed_at
+                times_agree = previous.observed_at == observed_at if previous else head.observed_at >= observed_at
                 return is_next and times_agree
-            last = head
-    return last is None or (last.seq, last.observed_at) == (seq, observed_at)
+            previous = head
+
+    # No newer record exists, so the book's last one must be the snapshot's.
+    return previous is None or (previous.seq, previous.observed_at) == (seq, observed_at)
 
 
 def resume_offset(header: str | bytes | None) -> int:
@@ -171,12 +182,12 @@ class Snapshots:
         """
         topic = self._kafka.name(TOPIC_OF[type(saved)])
         header = OFFSET, b"%d" % offset
-        report = _reporter(saved)
+        report = _failure_reporter(saved)
         if self._producer is None:
             self._producer = new_client(Producer, self._kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
 
         try:
-            for piece in _pieces(self._kafka, saved):
+            for piece in _split_into_pieces(saved, self._kafka.max_message_bytes):
                 produce(self._producer, topic, piece, partition_of(saved.book), header, on_delivery=report)
         except (BufferError, KafkaException) as error:
             report(error, None)
@@ -193,7 +204,7 @@ class Snapshots:
             log.warning("stopped before all states were saved", extra={"states": unsent})
 
 
-def _reporter(saved: StateSaved) -> Callable[[object, object], None]:
+def _failure_reporter(saved: StateSaved) -> Callable[[object, object], None]:
     """Return a callback that reports a failed delivery. It keeps no reference to the state, which may be large."""
     book = saved.book
     fields = {"book": book, "key": saved.key, "seq": saved.seq, "bytes": len(saved.state)}

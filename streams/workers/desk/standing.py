@@ -16,13 +16,13 @@ from quorum.streams.supervisor.monitoring.metrics import BookGauges
 from quorum.streams.workers.desk.book_runner import BookRunner
 
 
-def standing_of(host: BookRunner, progress: JournalProcessed | None) -> BookGauges | None:
+def standing_of(runner: BookRunner, progress: JournalProcessed | None) -> BookGauges | None:
     """Return a book's state and stop prices for the metrics.
 
     Return None if there is no new `progress` report and the book has not stopped.
     """
-    desk = host.running.desk
-    if host.failure is not None:
+    desk = runner.running.desk
+    if runner.failure is not None:
         state: State = "stopped"
     elif desk and progress:
         state = _state(desk, progress)
@@ -37,19 +37,26 @@ def standing_of(host: BookRunner, progress: JournalProcessed | None) -> BookGaug
 def _state(desk: Desk, progress: JournalProcessed) -> State:
     """Return the state of a book that has not failed. A command counts first, then a halt, then its prices."""
     restrictions = desk.breakers.restrictions
-    commanded = [each.response for each in restrictions.values() if each.source == "operator"]
-    if "close" in commanded:
-        return "closing" if progress.gross_quantity or progress.working_orders else "killed"
-    if commanded:
+
+    # A kill closes all positions, and is complete once nothing is open. Any other command is a pause.
+    operator_responses = [
+        restriction.response for restriction in restrictions.values() if restriction.source == "operator"
+    ]
+    if "close" in operator_responses:
+        has_anything_open = bool(progress.gross_quantity or progress.working_orders)
+        return "closing" if has_anything_open else "killed"
+    if operator_responses:
         return "paused"
 
-    if _is_halted(restrictions) or all(_is_halted(each.restrictions) for each in desk.instrument_list):
+    if _is_halted(restrictions) or all(_is_halted(instrument.restrictions) for instrument in desk.instrument_list):
         return "halted"
     return price_state(progress.valuation)
 
 
 def _is_halted(restrictions: Mapping[str, Restriction]) -> bool:
-    return any(each.source == "breaker" and each.response in HALTING for each in restrictions.values())
+    return any(
+        restriction.source == "breaker" and restriction.response in HALTING for restriction in restrictions.values()
+    )
 
 
 def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
@@ -59,21 +66,24 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
             continue
 
         # A stop counts only once its entry has filled.
-        prices = []
+        stop_prices = []
         for order in instrument.orders.protective.values():
             lot = instrument.orders.lots.get(order.protects)
             is_working_stop = order.params.role == "stop" and not order.is_canceling
             if is_working_stop and order.level and order.level.price and lot and lot.quantity:
-                prices.append(order.level.price)
-        if not prices:
+                stop_prices.append(order.level.price)
+        if not stop_prices:
             continue
 
+        # A desk on Kafka cannot see whether Quorum's executor has placed the stop at the venue.
         account = desk.book.accounts.get(venue_of(instrument.name))
         if account is None:
-            kept = "simulated"
+            stop_keeper = "simulated"
         elif account.kind == "own":
-            kept = "own"
+            stop_keeper = "own"
         else:
-            kept = "unknown"
-        widest = min(prices) if instrument.position.quantity > 0 else max(prices)
-        yield (instrument.name, kept), float(widest)
+            stop_keeper = "unknown"
+
+        # The widest stop is the lowest of a long position, and the highest of a short one.
+        widest = min(stop_prices) if instrument.position.quantity > 0 else max(stop_prices)
+        yield (instrument.name, stop_keeper), float(widest)

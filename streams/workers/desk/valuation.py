@@ -15,45 +15,57 @@ from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.operations import BookValue, PositionValue
 from quorum.schemas.fields import LATEST_NS
 
-MOST_NAMED = 20
+MAX_NAMED_INSTRUMENTS = 20
 """Maximum number of instruments in each list of a progress record."""
 
 
 def value_of(desk: Desk) -> BookValue:
-    """Return the book's value as of the desk's last journal record."""
-    held = [each for each in desk.instrument_list if each.position.quantity]
-    watched = [each for each in desk.instrument_list if each.position.quantity or not _is_idle(each)]
+    """Return the book's equity and positions as of its last journal record, and which of its prices are stale."""
+    with_position = [instrument for instrument in desk.instrument_list if instrument.position.quantity]
+    needing_prices = [
+        instrument for instrument in desk.instrument_list if instrument.position.quantity or not _is_idle(instrument)
+    ]
 
-    # Only the price of a market that is open now can be stale.
-    opens = [_opens_at(each, desk.now) for each in watched]
-    trading = [each for each, at in zip(watched, opens, strict=True) if at == desk.now]
-    stale = trading if _have_ticks_ceased(desk, trading) else [each for each in trading if _is_stale(desk, each)]
-    first_open = min(opens, default=0)
+    # Only the price of a market that is open now can be stale. If the feed has died, all of those are.
+    open_times = [_opens_at(instrument, desk.now) for instrument in needing_prices]
+    trading = [instrument for instrument, at in zip(needing_prices, open_times, strict=True) if at == desk.now]
+    if _have_ticks_ceased(desk, trading):
+        stale = trading
+    else:
+        stale = [instrument for instrument in trading if _is_stale(desk, instrument)]
+    next_open_at = 0 if trading else min(min(open_times, default=0), LATEST_NS - 1)
 
-    price_times = (each.market.priced_at for each in held or trading or watched)
+    # The value is as old as the oldest price of a position. A flat book shows the age of the prices that it watches.
+    priced_instruments = with_position or trading or needing_prices
+    price_times = (instrument.market.priced_at for instrument in priced_instruments)
     oldest_price_at = min(filter(None, price_times), default=0)
+
     with localcontext(CONTEXT):
-        equity = sum((valuation.position_value(desk, each) for each in held), valuation.cash(desk))
+        position_values = (valuation.position_value(desk, instrument) for instrument in with_position)
+        equity = sum(position_values, valuation.cash(desk))
         return BookValue(
             equity=plain(equity),
             profit=plain(equity - desk.book.cash),
             priced_at=oldest_price_at,
-            stale=tuple(each.name for each in stale[:MOST_NAMED]),
+            stale=tuple(instrument.name for instrument in stale[:MAX_NAMED_INSTRUMENTS]),
             stale_count=len(stale),
-            opens_at=0 if trading else min(first_open, LATEST_NS - 1),
-            positions=tuple(_position(desk, each) for each in held[:MOST_NAMED]),
+            opens_at=next_open_at,
+            positions=tuple(_position(desk, instrument) for instrument in with_position[:MAX_NAMED_INSTRUMENTS]),
         )
 
 
-def is_blind(desk: Desk, value: BookValue) -> bool:
+def lacks_essential_prices(desk: Desk, value: BookValue) -> bool:
     """Return whether a book lacks the current price of a position, or of every instrument that it could trade."""
     if not value.stale:
         return False
     if any(desk.instruments[name].position.quantity for name in value.stale):
         return True
 
-    is_stopped = any(each.source == "operator" for each in desk.breakers.restrictions.values())
-    return not is_stopped and value.stale_count >= sum(not _is_idle(each) for each in desk.instrument_list)
+    # A book that an operator has paused or killed opens nothing, so it needs no other prices.
+    if any(restriction.source == "operator" for restriction in desk.breakers.restrictions.values()):
+        return False
+    tradable_count = sum(not _is_idle(instrument) for instrument in desk.instrument_list)
+    return value.stale_count >= tradable_count
 
 
 def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
@@ -73,19 +85,21 @@ def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
 
 
 def _is_idle(instrument: InstrumentState) -> bool:
-    """Return whether the book needs no prices of an instrument while it is flat."""
+    """Return whether the book can open no position in an instrument, and so needs no prices of it while it is flat."""
     restrictions = instrument.restrictions
     return instrument.spec.closing or instrument.is_gone or EXPIRING in restrictions or NOT_CURRENT in restrictions
 
 
 def _opens_at(instrument: InstrumentState, at: int) -> int:
-    """Return the first time from `at` on at which the market is open, and then `risk.hours`."""
+    """Return the first time from `at` on at which the market is open and the book's `risk.hours` allow entries."""
+    # The calendar comes twice, because the entry hours may begin while the market is closed.
     for hours in instrument.calendar, instrument.entry_hours, instrument.calendar:
         at = hours.opens_at(at) if hours else at
     return at
 
 
 def _is_stale(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether an instrument has no price, or one older than `max_price_age_s` and than two bars."""
     priced_at = instrument.market.priced_at
     limit_s = max(desk.limits.max_price_age_s, 2 * desk.bar_s)
     return not priced_at or instrument.clock.age(priced_at, desk.now) > limit_s * NS_PER_S
@@ -97,16 +111,19 @@ def _have_ticks_ceased(desk: Desk, trading: Sequence[InstrumentState]) -> bool:
     By the age of its prices alone, a book with daily bars would look well for two days after its feed has died. What a
     book has added to the usual `max_price_age_s`, as for a thin market, is allowed here too.
     """
-    added_s = max(0, desk.limits.max_price_age_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
-    since = desk.now - (USUAL_PRICE_AGE_S + added_s) * NS_PER_S
-    if any(each.market.seen_at >= since for each in trading):
+    extra_age_s = max(0, desk.limits.max_price_age_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+    silent_since = desk.now - (USUAL_PRICE_AGE_S + extra_age_s) * NS_PER_S
+    if any(instrument.market.seen_at >= silent_since for instrument in trading):
         return False
 
     # Only a market that was already open then has been silent for the whole time.
-    return any(_was_getting_ticks(each) and _opens_at(each, since) == since for each in trading)
+    return any(
+        _was_getting_ticks(instrument) and _opens_at(instrument, silent_since) == silent_since for instrument in trading
+    )
 
 
 def _was_getting_ticks(instrument: InstrumentState) -> bool:
+    """Return whether an instrument's last market data was a trade or a quote, and not a bar."""
     if not instrument.market.row:
         return False
     kind, *_ = instrument.market.row

@@ -53,7 +53,7 @@ BUGS = {
         "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_trusted(line))", "pass"
     ),
     "stalled-orders-go-unnoticed": Bug(
-        "desk", 0, "streams.workers.desk.executor_watch", "found.append((instrument, order))", "pass"
+        "desk", 0, "streams.workers.desk.executor_watch", "stalled.append((instrument, order))", "pass"
     ),
     "stalled-stops-stay": Bug("desk", 0, "agents.orders.stalls", "and order.has_filled", "and False"),
     "stalled-exits-stay": Bug(

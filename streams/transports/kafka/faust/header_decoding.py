@@ -41,22 +41,22 @@ class _Batches:
 
     def __init__(self, data: bytes) -> None:
         self._data = data
-        self._at = 0
+        self._position = 0
 
     def size_in_bytes(self) -> int:
         return len(self._data)
 
     def has_next(self) -> bool:
-        return self._at + _LENGTH.size <= len(self._data) and self._end() <= len(self._data)
+        return self._position + _LENGTH.size <= len(self._data) and self._batch_end() <= len(self._data)
 
     def next_batch(self) -> _Batch:
-        start = self._at
-        self._at = self._end()
-        return _Batch(self._data[start : self._at])
+        start = self._position
+        self._position = self._batch_end()
+        return _Batch(self._data[start : self._position])
 
-    def _end(self) -> int:
-        length: int = _LENGTH.unpack_from(self._data, self._at)[0]
-        return self._at + _LENGTH.size + length
+    def _batch_end(self) -> int:
+        length: int = _LENGTH.unpack_from(self._data, self._position)[0]
+        return self._position + _LENGTH.size + length
 
 
 class _Batch:
@@ -73,11 +73,12 @@ class _Batch:
         return next(self._batch)  # only for transaction markers, which the broker writes
 
     def __iter__(self) -> Iterator[object]:
+        """Iterate over the records. They are decoded at once, so that a failure comes before the first is used."""
         try:
             return iter([*self._batch])
         except UnicodeDecodeError:
             log.warning("skipped headers whose names are not UTF-8", extra={"offset": self._batch.base_offset})
-            return _records(self._data)
+            return _decode_records(self._data)
 
 
 class _Record(NamedTuple):
@@ -91,37 +92,46 @@ class _Record(NamedTuple):
 
 
 class _Cursor:
+    """Reads the fields of Kafka's record format, one after the other."""
+
     def __init__(self, data: bytes) -> None:
         self._data = bytearray(data)
-        self.at = 0
+        self.position = 0
 
-    def number(self) -> int:
+    def read_varint(self) -> int:
         number: int
-        number, self.at = decode_varint(self._data, self.at)
+        number, self.position = decode_varint(self._data, self.position)
         return number
 
-    def field(self) -> bytes | None:
-        size = self.number()
+    def read_bytes(self) -> bytes | None:
+        """Read a field that is preceded by its size. A negative size means null."""
+        size = self.read_varint()
         if size < 0:
             return None
-        self.at += size
-        return bytes(self._data[self.at - size : self.at])
+        self.position += size
+        return bytes(self._data[self.position - size : self.position])
 
 
-def _records(batch: bytes) -> Iterator[_Record]:
-    """Yield the records of a batch, whose structure the broker has checked."""
+def _decode_records(batch: bytes) -> Iterator[_Record]:
+    """Decode a batch in Kafka's record format, whose structure the broker has checked, and yield its records.
+
+    A record with a header name that is not UTF-8 gets `LOST_HEADERS` in place of its headers.
+    """
     first_offset, attributes, first_ms, count = _HEAD.unpack_from(batch)
-    cursor = _Cursor(_DECOMPRESS[attributes & 0b111](batch[_HEAD.size :]))
+    decompress = _DECOMPRESS[attributes & 0b111]  # the lowest three bits name the codec
+    cursor = _Cursor(decompress(batch[_HEAD.size :]))
     for _ in range(count):
-        cursor.number()  # the record's length
-        cursor.at += 1  # its attributes
-        timestamp = first_ms + cursor.number()
-        offset = first_offset + cursor.number()
-        key = cursor.field()
-        value = cursor.field()
-        pairs = [(cursor.field() or b"", cursor.field()) for _ in range(cursor.number())]
+        cursor.read_varint()  # the record's length
+        cursor.position += 1  # its attributes
+
+        # A record stores its time and its offset relative to the batch's first.
+        timestamp = first_ms + cursor.read_varint()
+        offset = first_offset + cursor.read_varint()
+        key = cursor.read_bytes()
+        value = cursor.read_bytes()
+        raw_headers = [(cursor.read_bytes() or b"", cursor.read_bytes()) for _ in range(cursor.read_varint())]
         try:
-            headers: Headers = [(name.decode(), content) for name, content in pairs]
+            headers: Headers = [(name.decode(), content) for name, content in raw_headers]
         except UnicodeDecodeError:
             headers = LOST_HEADERS
         yield _Record(offset, timestamp, key, value, headers)

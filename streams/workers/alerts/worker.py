@@ -78,6 +78,7 @@ class Alerter(Alerting):
         self._next_topic_check_s = 0.0
 
     def _open_outbox(self) -> Outbox:
+        """Fence off the previous alerts worker, and return the outbox as rebuilt from the topic `notices`."""
         kafka = self._kafka
         routes = self._dispatch.routes
         self._producer = open_transactions(kafka, "alerts-0")
@@ -87,6 +88,7 @@ class Alerter(Alerting):
         return outbox
 
     def _scan(self, outbox: Outbox) -> Generator[bool]:
+        """Read the watched topics for ever. After each batch, yield whether all their ends have been reached."""
         with Reader(self._kafka, group="watcher", reset="earliest", finds_ends=True) as reader:
             reader.assign(self._start_offsets(reader, outbox.offsets))
             while True:
@@ -195,7 +197,8 @@ class Alerter(Alerting):
     def _stopped_role_problem(self, role: str) -> OpenProblem:
         """Return the problem that a role has no worker left, with advice on what to do."""
         severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"  # trading needs no archiver
-        name, advice = role, "start one"
+        name = role
+        advice = "start one"
         if role == "executor":
             name = "paper executor"
             advice = why_unreachable(self._kafka, [ORDERS]) or advice  # without its topic, a new one would not help

@@ -193,6 +193,7 @@ def _why_implausible(
 
 
 def _as_report(trade: MissedTrade, instrument: TradedInstrument, placed: TrackedPlacement) -> TradeReport:
+    """Return a statement's trade in the form in which the venue would have reported it."""
     return TradeReport(
         id=trade.trade,
         venue_order=trade.order,

@@ -1,4 +1,8 @@
-"""The state of a live book: what its events show, plus facts outside the log, such as whether its workers run."""
+"""The state of a live book as an operator sees it: what its events show, and whether its workers run.
+
+A view has two sources. The desk's *progress report* (`JournalProcessed`) sums up the book at one journal record. The
+*projection* is rebuilt from single events; it has more detail, but misses whatever was too old to be read.
+"""
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -21,16 +25,16 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
 
 OLD_NS = 10 * NS_PER_S
-"""Age in ns above which a book's last entry is old.
+"""The age above which a book's last journal record counts as old.
 
-Clock entries come every second, so such a book has no worker, or its desk is behind.
+Clock events come every second, so such a book has no worker, or its desk is behind.
 """
-ANSWERED_NS = NS_PER_MIN
-"""A command is assumed to be processed once the desk's time is this many ns past the command's."""
+ASSUME_PROCESSED_AFTER_NS = NS_PER_MIN
+"""A command is assumed to be processed once the desk's time is this far past the command's."""
 SILENT_NS = 30 * NS_PER_S
-"""Age in ns of an executor's last report above which it counts as missing."""
-CHECK_IT = "read its log, and check the position at the venue"
-UNANSWERED = f"has not answered an order; {CHECK_IT}"
+"""The age of an executor's last report above which the executor counts as missing."""
+CHECK_EXECUTOR_ADVICE = "read its log, and check the position at the venue"
+UNANSWERED_ORDER_TEXT = f"has not answered an order; {CHECK_EXECUTOR_ADVICE}"
 
 
 class _Instrument(msgspec.Struct):
@@ -44,6 +48,8 @@ class _Venue(msgspec.Struct):
 
 
 class _Settings(msgspec.Struct):
+    """The few settings that a view needs. Others are ignored, so the settings of a newer version can be read."""
+
     cash: Decimal | None = None
     currency: str = ""
     mark_every_min: MarkMinutes = 60
@@ -63,116 +69,127 @@ class BookView(msgspec.Struct, kw_only=True):
     incomplete.
     """
     commands: list[BookPaused | BookResumed | KillSwitchPulled] = []
-    """Commands of operators, in order."""
-    answered: set[str] = set()
-    """Ids of the events that caused the desk's alerts, including commands."""
-    refused: set[str] = set()
-    """Ids of refused commands, which have no effect."""
-    unjournaled: set[str] = set()
-    """Ids of commands that the sequencer has refused, so that no desk sees them unless they are sent again."""
+    """The commands of operators, in order."""
+    alert_cause_ids: set[str] = set()
+    """The ids of the events that caused the desk's alerts. The desk answers a command with an alert."""
+    desk_refused_ids: set[str] = set()
+    """The ids of the commands that the desk has refused, which have no effect."""
+    sequencer_refused_ids: set[str] = set()
+    """The ids of the commands that the sequencer has refused. No desk sees them unless they are sent again."""
     missing_topics: set[str] = set()
-    """Topics of its log that do not exist."""
-    blocked: str = ""
-    """A message naming the partitions where an open transaction may hold back the book's records; empty if none."""
+    """The topics of the book's log that do not exist."""
+    blocked_partitions_message: str = ""
+    """A message naming the partitions where an open transaction may delay the book's records; empty if none."""
     has_settings: bool = False
     is_down: bool = False
     """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
     continues_with: str = ""
     """The command line that continues a book that is down; empty if its log does not say."""
     begun_at: int = 0
-    """Time at which its first journal record was observed, in ns; 0 if unknown."""
+    """When the book's first journal record was observed; 0 if unknown."""
     seq: int | None = None
-    """Last journal record that the desk has processed."""
-    gross_quantity: Decimal | None = None
-    """Sum of the absolute position quantities that the desk reported at record `seq`, used as a checksum."""
-    desk_positions: dict[str, Decimal] | None = None
-    """Signed quantity by instrument, as the desk reported at record `seq`; None if unknown or too many to list."""
-    desk_orders: int = 0
-    """Number of working orders that the desk reported at record `seq`."""
+    """The last journal record that the desk has processed. The desk's last progress report is about this record."""
+    reported_gross_quantity: Decimal | None = None
+    """The sum of the absolute positions in the progress report, which serves as a checksum."""
+    reported_positions: dict[str, Decimal] | None = None
+    """The positions in the progress report, by instrument; None if unknown or too many to list."""
+    reported_order_count: int = 0
+    """The number of working orders in the progress report."""
     valuation: BookValue | None = None
-    """The book's equity and position values, as the desk reported at record `seq`."""
+    """The book's equity and position values in the progress report."""
     manual: tuple[str, ...] = ()
+    """The instruments that the strategy leaves alone because of a manual trade."""
     locked: tuple[str, ...] = ()
-    """Instruments in which the book awaits a new signal. `manual` lists those left to an operator."""
-    position_seq: int = 0
-    """Journal record of the newest change of a position."""
-    changes: dict[str, PositionChanged] = {}
+    """The instruments in which the book awaits a new signal."""
+    last_position_change_seq: int = 0
+    """The journal record that caused the newest change of a position."""
+    last_position_changes: dict[str, PositionChanged] = {}
     """The newest change of each instrument's position, even if that has closed it."""
     journal_seq: int | None = None
-    """Last entry of the book's journal."""
+    """The last record of the book's journal."""
     journal_at: int = 0
-    """Time at which the last record of its journal partition was written, in ns."""
+    """When the last record of the book's journal partition was written."""
     entry_at: int = 0
-    """Time at which the desk's last entry was observed, in ns."""
+    """The desk's time: when the last record that it has processed was observed."""
     asked: set[str] = set()
-    """Ids of all confirmations, including those that were decided."""
+    """The ids of all requests for a confirmation, including those that were decided."""
     requests: set[str] = set()
-    """Ids of the requests for manual trades, finished or not."""
+    """The ids of the requests for manual trades, finished or not."""
     bars_needed: int = 0
-    """Number of bars that must still close before the book's rule can decide."""
+    """The number of bars that must still close before the book's rule can decide."""
     warm_at: int = 0
-    """Expected time at which the book has these bars, in ns."""
-    alert: AlertRaised | ProcessingFailed | None = None
-    critical_alert: AlertRaised | None = None
-    """The newest alert of that severity."""
-    holds: dict[str, AlertRaised] = {}
-    """By instrument, the newest alert of a feed about holding back its prices."""
+    """When the book is expected to have those bars."""
+    last_alert: AlertRaised | ProcessingFailed | None = None
+    last_critical_alert: AlertRaised | None = None
+    price_hold_alerts: dict[str, AlertRaised] = {}
+    """By instrument, a feed's newest alert about withholding its prices. Severity "info" means that it has stopped."""
     instruments: tuple[str, ...] = ()
-    ticks: dict[str, Decimal | None] = {}
-    """Tick sizes by instrument."""
+    tick_sizes: dict[str, Decimal | None] = {}
     lot_sizes: dict[str, Decimal] = {}
     currency: str = ""
-    stated_money: Money = "unknown"
+    configured_money: Money = "unknown"
     """The kind of money according to the book's settings."""
     has_other_executor: bool = False
     """Whether an executor other than the simulated exchange trades the book."""
     accounts: tuple[str, ...] = ()
-    """Venues at which the book names an account."""
-    reporting: tuple[str, ...] = ()
+    """The venues at which the book names an account."""
+    quorum_executor_venues: tuple[str, ...] = ()
     """The venues in `accounts` at which Quorum's executor trades. A user's own executor sends no reports."""
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
     unanswered_since: int = 0
-    """Since when an order has had no answer, in ns, as the desk reported at record `seq`; 0 if none has."""
+    """Since when an order has had no answer, according to the progress report; 0 if all have one."""
     stalled: tuple[str, ...] = ()
-    """Instruments with an order that should have ended, as the desk reported at record `seq`."""
+    """The instruments with an order that should have ended, according to the progress report."""
     halts: dict[str, str] = {}
-    """By breaker that halts the whole book, the text of its alert, as the desk reported at record `seq`."""
+    """By breaker that halts the whole book, the text of its alert, according to the progress report."""
     unbooked: dict[str, Decimal | None] = {}
-    """The fills that were not booked, as `JournalProcessed.unbooked` has them at record `seq`."""
-    rejected: OrderRejected | None = None
+    """By instrument, the signed quantity of the fills that were not booked. See `JournalProcessed.unbooked`."""
+    last_rejection: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
-    latency_ns: int = 0
-    """One-way latency of the simulated exchange, in ns."""
+    simulated_latency_ns: int = 0
+    """The one-way latency of the simulated exchange."""
     mark_every_ns: int = NS_PER_MIN
-    capital: dict[int, Decimal] = {}
+    cash_setting_by_seq: dict[int, Decimal] = {}
     """The setting `cash`, by the journal record from which it applies."""
 
-    def take_settings(self, event: BookChanged) -> None:
+    # Updates
+
+    def apply_settings(self, event: BookChanged) -> None:
         """Update the view's accounts, instruments and cash from new settings, even if a newer version wrote them."""
         self.has_settings = True
         self.projection.apply(event)
-        with suppress(*UNREADABLE):
-            settings = msgspec.json.decode(event.settings, type=_Settings)
-            self.accounts = tuple(settings.accounts)
-            self.instruments = tuple(each.id for each in settings.instruments)
-            self.stated_money = kind_of_money(settings.accounts.values())
-            self.currency = settings.currency
-            self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
-            self.ticks = {each.id: each.tick_size for each in settings.instruments}
-            self.lot_sizes = {each.id: each.lot_size for each in settings.instruments}
-            self.latency_ns = settings.venue.latency_ms * NS_PER_MS
-            self.mark_every_ns = settings.mark_every_min * NS_PER_MIN
-            if settings.cash is not None:
-                self.capital[event.seq] = settings.cash
-            if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
-                self.projection.mark = EquityPoint(event.observed_at, settings.cash, Decimal(0), event.seq)
-        if event.seq == 1:
+        is_book_start = event.seq == 1
+        if is_book_start:
             self.begun_at = event.observed_at
 
-    def take_acceptance(self, event: OrderAccepted) -> None:
-        """Note who has accepted an order."""
-        self.has_other_executor |= shows_own_executor(event)
+        # A book with unreadable settings is still shown, without the values below.
+        with suppress(*UNREADABLE):
+            settings = msgspec.json.decode(event.settings, type=_Settings)
+            accounts = settings.accounts
+            self.accounts = tuple(accounts)
+            self.quorum_executor_venues = tuple(venue for venue, account in accounts.items() if account.kind != "own")
+            self.configured_money = kind_of_money(accounts.values())
+            self.currency = settings.currency
+
+            self.instruments = tuple(instrument.id for instrument in settings.instruments)
+            self.tick_sizes = {instrument.id: instrument.tick_size for instrument in settings.instruments}
+            self.lot_sizes = {instrument.id: instrument.lot_size for instrument in settings.instruments}
+            self.simulated_latency_ns = settings.venue.latency_ms * NS_PER_MS
+            self.mark_every_ns = settings.mark_every_min * NS_PER_MIN
+
+            if settings.cash is not None:
+                self.cash_setting_by_seq[event.seq] = settings.cash
+
+                # Until its equity is first marked, a new book is worth its starting cash.
+                if is_book_start and self.projection.mark is None:
+                    self.projection.mark = EquityPoint(event.observed_at, settings.cash, Decimal(0), event.seq)
+
+    def detect_other_executor(self, acceptance: OrderAccepted) -> None:
+        """Set `has_other_executor` if the user's own executor has accepted this order."""
+        self.has_other_executor |= shows_own_executor(acceptance)
+
+    # Executors
 
     @property
     def money(self) -> Money:
@@ -180,61 +197,100 @@ class BookView(msgspec.Struct, kw_only=True):
 
         Anybody's executor may take the orders of a book without accounts. Such a book is then no longer `paper`.
         """
-        return "unknown" if self.stated_money == "paper" and self.has_other_executor else self.stated_money
+        if self.configured_money == "paper" and self.has_other_executor:
+            return "unknown"
+        return self.configured_money
 
-    def venue_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
+    def venue_problems(self, now: int, *, differences: bool = True, with_entry_bans: bool = True) -> Iterator[str]:
         """Yield a message for each reason why the book's orders are not executed at `now`, such as a silent executor.
 
-        `differences=False` leaves out executors that report a mismatch with their account. `bans=False` leaves out
-        those whose problem blocks only entries.
+        `differences=False` leaves out executors that report a mismatch with their account.
+        `with_entry_bans=False` leaves out those whose problem blocks only entries.
         """
-        waited_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
-        has_own_account = self.accounts != self.reporting  # only Quorum's executor reports
-        is_own = has_own_account or (self.has_other_executor and not self.accounts)
-        executor = "your executor" if is_own else "the executor"
-        if is_own and waited_ns > OLD_NS:
-            yield f"your executor {UNANSWERED}"
-        elif not self.accounts and waited_ns > OLD_NS + 2 * self.latency_ns:
-            yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
-        elif waited_ns > SILENT_NS and not any(self._executor_problems(now)):  # it may wait for the venue at first
-            yield f"the executor {UNANSWERED}"
-        elif self.stalled:
-            yield f"{executor} has not ended an order in {', '.join(self.stalled)} that was due; {CHECK_IT}"
-        yield from self._executor_problems(now, differences=differences, bans=bans)
+        unanswered_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
+        has_own_executor_account = self.accounts != self.quorum_executor_venues
+        has_own_executor = has_own_executor_account or (self.has_other_executor and not self.accounts)
+        paper_round_trip_ns = 2 * self.simulated_latency_ns
 
-    def _executor_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
-        for venue in self.reporting:
+        if has_own_executor and unanswered_ns > OLD_NS:
+            yield f"your executor {UNANSWERED_ORDER_TEXT}"
+        elif not self.accounts and unanswered_ns > OLD_NS + paper_round_trip_ns:
+            yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
+        elif unanswered_ns > SILENT_NS and not any(self._quorum_executor_problems(now)):
+            # Quorum's executor gets more time, because it may wait for the venue at first.
+            yield f"the executor {UNANSWERED_ORDER_TEXT}"
+        elif self.stalled:
+            executor = "your executor" if has_own_executor else "the executor"
+            instruments = ", ".join(self.stalled)
+            yield f"{executor} has not ended an order in {instruments} that was due; {CHECK_EXECUTOR_ADVICE}"
+
+        yield from self._quorum_executor_problems(now, differences=differences, with_entry_bans=with_entry_bans)
+
+    def _quorum_executor_problems(
+        self, now: int, *, differences: bool = True, with_entry_bans: bool = True
+    ) -> Iterator[str]:
+        """Yield a message for each venue at which Quorum's executor is silent or reports a problem."""
+        for venue in self.quorum_executor_venues:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
                 yield f"no executor reports from {venue}; run `quorum ops worker executor BOOK.yaml --venue {venue}`"
-            elif (
-                report.problem and (differences or not report.has_difference) and (bans or not report.only_bans_entries)
-            ):
+                continue
+
+            is_omitted_mismatch = report.has_difference and not differences
+            is_omitted_entry_ban = report.only_bans_entries and not with_entry_bans
+            if report.problem and not (is_omitted_mismatch or is_omitted_entry_ban):
                 yield f"executor at {venue}: {report.problem}"
 
-    @property
-    def has_lost_settings(self) -> bool:
-        """Return whether the book has been running although topic `books` has no settings for it."""
-        return max(self.seq or 0, self.journal_seq or 0) > 1 and not (self.has_settings or self.projection.is_retired)
+    # Cash, positions and orders
 
     @property
     def cash(self) -> Decimal | None:
         """Return the last recorded cash, adjusted for later deposits and withdrawals; None if unknown."""
-        cash = self.projection.cash
-        mark = self.projection.mark
-        earlier = [seq for seq in self.capital if seq <= max(self.position_seq, mark.seq if mark else 0)]
-        if cash is None or not earlier:
-            return cash
-        return add(cash, subtract(self.capital[max(self.capital)], self.capital[max(earlier)]))
+        # Cash is recorded with every change of a position and every equity mark.
+        recorded_cash = self.projection.cash
+        equity_mark = self.projection.mark
+        recorded_seq = max(self.last_position_change_seq, equity_mark.seq if equity_mark else 0)
 
-    def adds_up(self, quantities: Iterable[Decimal]) -> bool:
+        # An operator deposits or withdraws money by changing the setting `cash`.
+        cash_settings = self.cash_setting_by_seq
+        earlier_seqs = [seq for seq in cash_settings if seq <= recorded_seq]
+        if recorded_cash is None or not earlier_seqs:
+            return recorded_cash
+        net_deposits = subtract(cash_settings[max(cash_settings)], cash_settings[max(earlier_seqs)])
+        return add(recorded_cash, net_deposits)
+
+    @property
+    def mark(self) -> EquityPoint | None:
+        """Return equity and profit at the desk's latest prices, or else the last equity sample; None without either."""
+        if self.valuation is None:
+            return self.projection.mark
+        return EquityPoint(self.entry_at, self.valuation.equity, self.valuation.profit)
+
+    def profit_today(self, now: int) -> Decimal | None:
+        """Return the profit since midnight UTC.
+
+        Return None if the profit at midnight is unknown, or if the book has not yet reached the day of `now`.
+        """
+        # Equity is marked at multiples of an interval, and midnight need not be one of them.
+        midnight = now - now % NS_PER_DAY
+        was_marked_at_midnight = midnight % self.mark_every_ns == 0
+        if not was_marked_at_midnight and self.begun_at < midnight:
+            return None
+
+        has_reached_today = self.projection.day == now // NS_PER_DAY
+        if self.mark is None or not has_reached_today:
+            return None
+        return self.projection.profit_today(self.mark.profit)
+
+    def matches_checksum(self, positions: Iterable[Decimal]) -> bool:
         """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""
-        return self.gross_quantity in (None, total(each.copy_abs() for each in quantities))
+        gross_quantity = total(position.copy_abs() for position in positions)
+        return self.reported_gross_quantity in (None, gross_quantity)
 
     @property
     def working_orders(self) -> int:
         """Return the number of working orders, including those that only the desk still knows."""
-        return max(self.desk_orders, len(self.projection.orders))
+        return max(self.reported_order_count, len(self.projection.orders))
 
     @property
     def positions(self) -> dict[str, Decimal]:
@@ -243,59 +299,70 @@ class BookView(msgspec.Struct, kw_only=True):
         The topic `portfolio` alone is used only without such a report, because it may lack records, or have some that a
         restored journal has lost.
         """
-        if self.desk_positions is None:
-            return self._projected
-        since = {name: x.quantity for name, x in self.changes.items() if self._processed < x.seq <= self.position_seq}
-        return {name: quantity for name, quantity in sorted((self.desk_positions | since).items()) if quantity}
+        if self.reported_positions is None:
+            return self._projected_positions
+
+        positions = dict(self.reported_positions)
+        for instrument, change in self.last_position_changes.items():
+            if self._processed_seq < change.seq <= self.last_position_change_seq:
+                positions[instrument] = change.quantity
+        return {instrument: position for instrument, position in sorted(positions.items()) if position != 0}
 
     @property
-    def doubts(self) -> list[str]:
-        """Return, as text, what the venues hold if the fills that were not booked are true.
-
-        Quorum's executor reads its account itself, and a paper account holds nothing, so only the others are in doubt.
-        """
-        is_reconciled = self.money == "paper" or (self.reporting and self.accounts == self.reporting)
-        if is_reconciled:
-            return []
-
-        doubts = []
-        for key, lacking in self.unbooked.items():
-            if venue_of(key) in self.reporting:
-                continue
-            if lacking is None:
-                where = "" if key == self.book else f" in {key}"
-                doubts.append(f"an unknown position{where}, because fills may not have been booked")
-            else:
-                booked = self.positions.get(key, Decimal(0))
-                doubts.append(
-                    f"{add(booked, lacking):f} {key} at the venue (the book counts {booked:f}, and has not booked fills"
-                    f" of {lacking:+f})"
-                )
-        return doubts
-
-    @property
-    def _projected(self) -> dict[str, Decimal]:
-        return {name: each.quantity for name, each in sorted(self.projection.positions.items())}
+    def _projected_positions(self) -> dict[str, Decimal]:
+        return {instrument: change.quantity for instrument, change in sorted(self.projection.positions.items())}
 
     @property
     def knows_positions(self) -> bool:
-        """Return whether `positions` is reliable: it matches the desk's checksum, or is newer than the desk's
-        report.
-        """
-        return self.position_seq > self._processed or self.adds_up(self.positions.values())
+        """Return whether `positions` is reliable: it matches the desk's checksum, or is newer than that checksum."""
+        is_newer_than_checksum = self.last_position_change_seq > self._processed_seq
+        return is_newer_than_checksum or self.matches_checksum(self.positions.values())
 
     @property
     def projects_positions(self) -> bool:
         """Return whether `positions` is reliable and equals the positions in `projection`."""
-        return self.knows_positions and self.positions == self._projected
+        return self.knows_positions and self.positions == self._projected_positions
 
     @property
-    def current_alert(self) -> AlertRaised | ProcessingFailed | None:
-        """Return the newest alert, but no failure that the book has got past. During a halt, a critical one stays."""
-        halted_at = min((each.observed_at for each in self.projection.breakers.values() if not each.until), default=0)
-        if self.critical_alert and 0 < halted_at <= self.critical_alert.observed_at and not self.stopped:
-            return self.critical_alert
-        return None if isinstance(self.alert, ProcessingFailed) and not self.stopped else self.alert
+    def doubts(self) -> list[str]:
+        """Describe each position that a venue may have because of fills that the desk did not book.
+
+        Only an own executor's accounts are in doubt: Quorum's executor reads its account itself, and a paper account
+        has no real positions.
+        """
+        has_only_quorum_executors = bool(self.accounts) and self.accounts == self.quorum_executor_venues
+        if self.money == "paper" or has_only_quorum_executors:
+            return []
+
+        descriptions = []
+        for instrument, unbooked_quantity in self.unbooked.items():
+            if venue_of(instrument) in self.quorum_executor_venues:
+                continue
+            if unbooked_quantity is None:
+                # The book's name stands in for the instrument if that is unknown too.
+                where = "" if instrument == self.book else f" in {instrument}"
+                descriptions.append(f"an unknown position{where}, because fills may not have been booked")
+            else:
+                booked_position = self.positions.get(instrument, Decimal(0))
+                venue_position = add(booked_position, unbooked_quantity)
+                descriptions.append(
+                    f"{venue_position:f} {instrument} at the venue (the book counts {booked_position:f}, and has not"
+                    f" booked fills of {unbooked_quantity:+f})"
+                )
+        return descriptions
+
+    # The desk's progress, and commands
+
+    @property
+    def has_lost_settings(self) -> bool:
+        """Return whether the book has been running although topic `books` has no settings for it."""
+        has_been_running = max(self.seq or 0, self.journal_seq or 0) > 1
+        return has_been_running and not (self.has_settings or self.projection.is_retired)
+
+    @property
+    def _processed_seq(self) -> int:
+        """Return the last journal record that the desk has processed; -1 if no progress report was read."""
+        return -1 if self.seq is None else self.seq
 
     @property
     def lag(self) -> int | None:
@@ -307,109 +374,141 @@ class BookView(msgspec.Struct, kw_only=True):
     @property
     def stopped(self) -> str:
         """Return why the desk has stopped the book; empty if it has not."""
-        return self.projection.failure(self._processed)
+        return self.projection.failure(self._processed_seq)
 
     @property
     def command(self) -> str:
         """Return "paused", "closing" or "killed" if the desk has processed such a command that still holds; else ""."""
-        return self._with_commands().halt_status or ""
+        return self._projection_with_commands().halt_status or ""
 
-    @property
-    def _processed(self) -> int:
-        return -1 if self.seq is None else self.seq
-
-    def _with_commands(self) -> Projection:
+    def _projection_with_commands(self) -> Projection:
+        """Return a copy of the projection, with the operators' commands applied that the desk has accepted."""
         projection = self.projection.copy()
-        held = self.positions
-        projection.positions = {name: each for name, each in projection.positions.items() if name in held}
-        for each in self.commands:
-            if each.id not in self.refused and self.has_processed(each):
-                projection.apply(each)
+
+        # A position that the desk no longer has must not make a killed book look as if it were still closing.
+        open_positions = self.positions
+        projection.positions = {
+            instrument: change for instrument, change in projection.positions.items() if instrument in open_positions
+        }
+
+        for command in self.commands:
+            if command.id not in self.desk_refused_ids and self.has_processed(command):
+                projection.apply(command)
         return projection
 
     @property
     def pending_commands(self) -> list[Event]:
         """Return the commands that the desk has yet to process."""
-        return [each for each in self.commands if not self.has_processed(each) and each.id not in self.unjournaled]
+        return [
+            command
+            for command in self.commands
+            if not self.has_processed(command) and command.id not in self.sequencer_refused_ids
+        ]
 
     def has_processed(self, command: Event) -> bool:
-        """Return whether the desk has processed a command. Its answer may be too old to be read."""
-        is_passed = self.entry_at > command.observed_at + ANSWERED_NS and command.id not in self.unjournaled
-        return command.id in self.answered or is_passed
+        """Return whether the desk has processed a command."""
+        if command.id in self.alert_cause_ids:
+            return True
 
-    def state(self, now: int, logged: Status | None = None) -> State:
-        """Return the book's overall state at `now`, in ns, such as "running", "paused" or "no worker".
+        # The alert that answered it may be too old to be read, so the desk's time decides.
+        is_desk_long_past = self.entry_at > command.observed_at + ASSUME_PROCESSED_AFTER_NS
+        return is_desk_long_past and command.id not in self.sequencer_refused_ids
+
+    # The overall state
+
+    def state(self, now: int, timeline_status: Status | None = None) -> State:
+        """Return the book's overall state at `now`, such as "running", "paused" or "no worker".
 
         A missing worker takes precedence over commands and breakers, and those over stale prices. A caller that tracks
-        commands and breakers in a timeline, instead of in this view, passes that timeline's status as `logged`.
+        commands and breakers in a timeline, instead of in this view, passes `timeline_status`.
         """
-        status = self._with_commands().status(self.instruments, self._processed)
-        if status in ("retired", "stopped"):
-            return status
-        is_old = now - self.entry_at > OLD_NS
-        if self.is_down or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
-            return "no worker"
-        if not is_old and any(self.venue_problems(now)):
-            return "no venue"
-        return "behind" if is_old else self._confirmed(logged or status)
+        projected_status = self._projection_with_commands().status(self.instruments, self._processed_seq)
+        if projected_status in ("retired", "stopped"):
+            return projected_status
 
-    def _confirmed(self, status: Status) -> State:
-        """Return a projection's status, unless the desk still holds something after a kill, or cannot trade."""
-        is_open = self.desk_orders or self.desk_positions or self.doubts or not self.knows_positions
-        if status == "killed" and is_open:
+        # Clock events come every second. If the desk's time is old although it has no backlog, nobody writes them.
+        is_desk_time_old = now - self.entry_at > OLD_NS
+        is_journal_silent = now - self.journal_at > OLD_NS
+        if self.is_down or is_journal_silent or (is_desk_time_old and self.lag == 0):
+            return "no worker"
+        if is_desk_time_old:
+            return "behind"
+        if any(self.venue_problems(now)):
+            return "no venue"
+        return self._state_checked_against_desk(timeline_status or projected_status)
+
+    def _state_checked_against_desk(self, projected_status: Status) -> State:
+        """Return the status that the events show, corrected by the desk's progress report and the prices' age."""
+        # A kill is complete only once the desk itself is known to have no order and no position.
+        may_have_exposure = (
+            self.reported_order_count > 0 or bool(self.reported_positions or self.doubts) or not self.knows_positions
+        )
+        if projected_status == "killed" and may_have_exposure:
             return "closing"
-        if status != "running":
-            return status
-        if self.halts:  # the breaker's own record may be too old to be read
+        if projected_status != "running":
+            return projected_status
+
+        if self.halts:  # the event that tripped the breaker may be too old to be read
             return "halted"
         return "stale prices" if self.held_back else price_state(self.valuation)
 
     @property
     def held_back(self) -> list[str]:
-        """Return why feeds hold back prices. A later price ends a hold too, as its feed may have been restarted."""
-        value = self.valuation
-        priced_at = {each.instrument: each.priced_at for each in value.positions} if value else {}
-        oldest = value.priced_at if value and not value.positions else 0
+        """Return the texts of the alerts with which feeds say that they withhold prices, where that still applies."""
+        # A valuation has a price time for each position or, if the book is flat, only the oldest of all instruments.
+        priced_at: dict[str, int] = {}
+        default_priced_at = 0
+        if self.valuation and self.valuation.positions:
+            priced_at = {position.instrument: position.priced_at for position in self.valuation.positions}
+        elif self.valuation:
+            default_priced_at = self.valuation.priced_at
+
         reasons = []
-        for name, alert in sorted(self.holds.items()):
-            is_over = alert.observed_at < max(priced_at.get(name, oldest), self.entry_at - NS_PER_DAY)
-            if alert.severity != "info" and name in self.instruments and not is_over:
+        for instrument, alert in sorted(self.price_hold_alerts.items()):
+            # A feed announces the end of a hold with severity "info". One that was restarted does not, so a later price
+            # or a day's wait ends the hold too.
+            has_later_price = alert.observed_at < priced_at.get(instrument, default_priced_at)
+            has_expired = alert.observed_at < self.entry_at - NS_PER_DAY
+            has_ended = alert.severity == "info" or has_later_price or has_expired
+            if instrument in self.instruments and not has_ended:
                 reasons.append(alert.text)
         return reasons
 
     @property
-    def mark(self) -> EquityPoint | None:
-        """Return equity and profit at the desk's latest prices, or else the last equity sample; None without either."""
-        value = self.valuation
-        return EquityPoint(self.entry_at, value.equity, value.profit) if value else self.projection.mark
+    def current_alert(self) -> AlertRaised | ProcessingFailed | None:
+        """Return the alert to show to an operator, which is usually the newest."""
+        if self.stopped:
+            return self.last_alert
 
-    def profit_today(self, now: int) -> Decimal | None:
-        """Return the profit since midnight UTC.
+        # While a breaker waits for an operator, routine alerts must not hide a critical one since it tripped.
+        indefinite_trips = (trip for trip in self.projection.breakers.values() if trip.until == 0)
+        halted_at = min((trip.observed_at for trip in indefinite_trips), default=0)
+        if self.last_critical_alert and 0 < halted_at <= self.last_critical_alert.observed_at:
+            return self.last_critical_alert
 
-        Return None if the profit at midnight is unknown, or if the book has not yet reached the day of `now`, in ns.
-        """
-        projection = self.projection
-        midnight = now - now % NS_PER_DAY
-        if midnight % self.mark_every_ns and self.begun_at < midnight:  # no mark was due then
-            return None
-        is_today = projection.day == now // NS_PER_DAY
-        return projection.profit_today(self.mark.profit) if self.mark and is_today else None
+        # The book is not stopped, so it has got past any failure.
+        return None if isinstance(self.last_alert, ProcessingFailed) else self.last_alert
+
+    # What waits for a person
 
     def waiting(self, now: int) -> list[ConfirmationRequested]:
         """Return the trades that a person may confirm at `now`, oldest first."""
-        return [each for each in self.projection.confirmations.values() if each.expires_at > now]
+        return [request for request in self.projection.confirmations.values() if request.expires_at > now]
 
     def to_review(self, now: int) -> list[NewsFlagged]:
         """Return the texts that a person may accept at `now`, oldest first."""
-        return [each for each in self.projection.flagged.values() if each.expires_at >= now]
+        return [text for text in self.projection.flagged.values() if text.expires_at >= now]
 
 
-def trade_of(asked: ConfirmationRequested) -> str:
-    """Return what a person is asked to confirm, with every order that it would send."""
-    trade = f"{asked.side} {asked.quantity:f} {asked.instrument}"
-    if asked.target:
-        trade += f" to be {asked.target}"
-    if asked.closes and asked.target != "flat":
-        trade = f"close the position of {asked.closes:f}, then {trade}"
-    breaker = f"; the {asked.breaker} breaker is open" if asked.breaker else ""
-    return f"{trade}, notional {asked.notional:,f}{breaker}"
+def trade_of(request: ConfirmationRequested) -> str:
+    """Describe the trade that a person is asked to confirm, with every order that it would send."""
+    trade = f"{request.side} {request.quantity:f} {request.instrument}"
+    if request.target:
+        trade += f" to be {request.target}"
+
+    # A reversal sends two orders, and the first closes the old position.
+    if request.closes and request.target != "flat":
+        trade = f"close the position of {request.closes:f}, then {trade}"
+
+    breaker_warning = f"; the {request.breaker} breaker is open" if request.breaker else ""
+    return f"{trade}, notional {request.notional:,f}{breaker_warning}"

@@ -22,7 +22,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
 NOT_SENT = "the command was not sent"
-NAMES: dict[type[Command], str] = {
+COMMAND_NAMES: dict[type[Command], str] = {
     BookPaused: "pause",
     BookResumed: "resume",
     KillSwitchPulled: "kill",
@@ -31,7 +31,7 @@ NAMES: dict[type[Command], str] = {
     WriteOffRequested: "write-off",
 }
 """What messages call a command. Any other is "the command"."""
-UNPROCESSED_KILL = (
+UNPROCESSED_KILL_WARNING = (
     ". POSITIONS MAY STILL BE OPEN: until a desk processes the kill, only those with a stop or a target are closed, and"
     " only while their account's executor works; if it is urgent, close the rest at the venue"
 )
@@ -43,47 +43,56 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     seq: int = 0
     """Number of the command's journal record; 0 if no sequencer has processed the command."""
     refused: str = ""
+    """Why the sequencer, the desk or risk has refused the command; empty if none has."""
     taken_seq: int = 0
     """Last journal record that the desk has processed."""
-    stopped: str = ""
-    """Why the desk processes no entries; empty if it does."""
-    left: tuple[str, ...] = ()
+    stop_reason: str = ""
+    """Why the desk processes no records; empty if it does."""
+    still_open: tuple[str, ...] = ()
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
-    doubts: tuple[str, ...] = ()
+    unbooked_positions: tuple[str, ...] = ()
     """What the venue may hold after a kill because of fills that were not booked. No order of the book closes that."""
-    others: tuple[str, ...] = ()
+    owner_holdings: tuple[str, ...] = ()
     """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
     decided: str = ""
     """The risk decision on a manual trade, in words: what was approved, or that it needs confirmation or no order."""
     is_undecided: bool = False
     """Whether a manual trade still awaits the risk checks, which run at the next tick when the book is up to date."""
-    obstacles: tuple[str, ...] = ()
-    """What keeps the book's executors from closing what is `left`."""
+    venue_problems: tuple[str, ...] = ()
+    """What keeps the book's executors from closing what is `still_open`."""
     unknown: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
     blocked: str = ""
     """What keeps sequencers from reading the command, and the remedy."""
 
-    def with_decisions(self, event: Command, decisions: Iterable[Event]) -> CommandOutcome:
+    def with_decisions(self, command: Command, decisions: Iterable[Event]) -> CommandOutcome:
         """Return this outcome with the risk decisions on a manual trade or a confirmation added.
 
         A reversal has two decisions: one on closing the old position and one on opening the new one.
         """
-        granted = dict[str, str]()
-        refused = ""
-        for each in decisions:
-            if isinstance(each, TradeApproved):
-                purpose = "close" if each.reduce_only else "open"
-                cuts = "".join(f", cut by {clamp.limit}" for clamp in each.clamps)
-                granted[each.id] = f"risk approved an order to {each.side} {each.quantity:f} to {purpose}{cuts}"
-            elif isinstance(each, ConfirmationRequested):
-                granted[each.id] = f"nothing is traded until a person confirms {each.id}"
-            elif isinstance(each, TradeRejected):
-                verdict = "does not allow" if isinstance(event, TradeRequested) else "no longer allows"
-                refused = f"risk {verdict} the trade: {because(each.reason, each.limit)}"
-        if not granted:
-            return msgspec.structs.replace(self, refused=refused, is_undecided=not refused)
-        return msgspec.structs.replace(self, decided="; ".join(filter(None, (*granted.values(), refused))))
+        approval_by_id: dict[str, str] = {}
+        rejection = ""
+        for decision in decisions:
+            if isinstance(decision, TradeApproved):
+                purpose = "close" if decision.reduce_only else "open"
+                cuts = "".join(f", cut by {clamp.limit}" for clamp in decision.clamps)
+                order = f"{decision.side} {decision.quantity:f} to {purpose}"
+                approval_by_id[decision.id] = f"risk approved an order to {order}{cuts}"
+            elif isinstance(decision, ConfirmationRequested):
+                approval_by_id[decision.id] = f"nothing is traded until a person confirms {decision.id}"
+            elif isinstance(decision, TradeRejected):
+                # A trade that a person confirms has passed the risk checks once before.
+                verb = "does not allow" if isinstance(command, TradeRequested) else "no longer allows"
+                rejection = f"risk {verb} the trade: {because(decision.reason, decision.limit)}"
+
+        if not approval_by_id:
+            return msgspec.structs.replace(self, refused=rejection, is_undecided=not rejection)
+
+        # One half of a reversal may be rejected. The other still trades, so the command does not count as refused.
+        sentences = list(approval_by_id.values())
+        if rejection:
+            sentences.append(rejection)
+        return msgspec.structs.replace(self, decided="; ".join(sentences))
 
     @property
     def is_processed(self) -> bool:
@@ -96,72 +105,83 @@ class CommandOutcome(msgspec.Struct, frozen=True):
         if self.refused:
             return "refused"
         if self.is_undecided or not self.is_processed:
-            return "journaled" if self.seq else "sent"
-        return "closing" if self.left or self.doubts else "done"
+            return "journaled" if self.seq > 0 else "sent"
+        return "closing" if self.still_open or self.unbooked_positions else "done"
 
     @property
     def is_final(self) -> bool:
         """Return whether waiting would change nothing."""
-        return self.status in ("done", "refused") or (self.status == "closing" and not self.left)
+        return self.status in ("done", "refused") or (self.status == "closing" and not self.still_open)
 
-    def sentence(self, event: Command, wait_s: float) -> str:
+    def sentence(self, command: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
-        kind = f"The {NAMES.get(type(event), 'command')}"
-        book = event.key
-        after = f"after {wait_s:g} s"
-        entry = f"{kind} for {book} is recorded (journal record {self.seq:,})"
-        still_open = UNPROCESSED_KILL if isinstance(event, KillSwitchPulled) else ""
+        subject = f"The {COMMAND_NAMES.get(type(command), 'command')} for {command.key}"
+        recorded = f"{subject} is recorded (journal record {self.seq:,})"
+        after_wait = f"after {wait_s:g} s"
+        kill_warning = UNPROCESSED_KILL_WARNING if isinstance(command, KillSwitchPulled) else ""
+
         match self.status:
             case "refused":
-                return f"{kind} for {book} was refused: {self.refused}"
+                return f"{subject} was refused: {self.refused}"
             case _ if self.unknown:
                 return (
-                    f"{kind} for {book} was sent (id {event.id}) and may have taken effect, so look at the venue before"
-                    f" you repeat it or act there; it could not be followed: {self.unknown}{still_open}"
+                    f"{subject} was sent (id {command.id}) and may have taken effect, so look at the venue before"
+                    f" you repeat it or act there; it could not be followed: {self.unknown}{kill_warning}"
                 )
             case "sent":
-                why = "takes effect once the book's process or a sequencer runs: check `quorum status`"
-                why = f"waits because {self.blocked}" if self.blocked else why
+                if self.blocked:
+                    outlook = f"waits because {self.blocked}"
+                else:
+                    outlook = "takes effect once the book's process or a sequencer runs: check `quorum status`"
                 return (
-                    f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; "
-                    f"it {why}{still_open}"
+                    f"{subject} was sent (id {command.id}), but was not in the journal {after_wait}; "
+                    f"it {outlook}{kill_warning}"
                 )
             case "journaled":
-                why = "has not decided on the trade" if self.is_undecided else f"is at record {self.taken_seq:,}"
-                why = f"has stopped ({self.stopped})" if self.stopped else f"{why} {after}"
-                advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
-                return f"{entry}, but its desk {why}{advice}"
+                if self.stop_reason:
+                    desk_progress = f"has stopped ({self.stop_reason})"
+                elif self.is_undecided:
+                    desk_progress = f"has not decided on the trade {after_wait}"
+                else:
+                    desk_progress = f"is at record {self.taken_seq:,} {after_wait}"
+                advice = kill_warning or ": nothing has changed yet; if it is urgent, act at the venue"
+                return f"{recorded}, but its desk {desk_progress}{advice}"
             case "closing":
-                return f"{entry} and was processed, but {self._still_open(after)}"
+                return f"{recorded} and was processed, but {self._describe_still_open(after_wait)}"
             case "done":
-                return f"{entry}, and {self._effect(event)}"
+                return f"{recorded}, and {self._describe_effect(command)}"
 
-    def _still_open(self, after: str) -> str:
-        unbooked = [f"NOT BOOKED: {doubt}" for doubt in self.doubts]
-        if not self.left:
+    def _describe_still_open(self, after_wait: str) -> str:
+        """Return what a kill or a write-off has not closed, and what the operator can do about it."""
+        unbooked = [f"NOT BOOKED: {position}" for position in self.unbooked_positions]
+        if not self.still_open:
             return (
                 f"it closes only what the book knows of; {'; '.join(unbooked)}; close that at the venue, and see"
                 " `quorum ops letters`"
             )
-        remaining = "; ".join((", ".join(self.left), *unbooked, *self._owners, *self.obstacles))
+
+        remarks = [", ".join(self.still_open), *unbooked, *self._owner_holding_remarks, *self.venue_problems]
         return (
-            f"still open {after}: {remaining}; watch `quorum status`; "
+            f"still open {after_wait}: {'; '.join(remarks)}; watch `quorum status`; "
             "if that does not change, close what remains at the venue, or see `quorum control write-off --help`"
         )
 
     @property
-    def _owners(self) -> list[str]:
-        return [f"still at the venue, and not counted as the book's: {each}" for each in self.others]
+    def _owner_holding_remarks(self) -> list[str]:
+        return [f"still at the venue, and not counted as the book's: {holding}" for holding in self.owner_holdings]
 
-    def _effect(self, event: Command) -> str:
-        if isinstance(event, KillSwitchPulled):
-            closed = "the book has no order or position left" if self.others else "all orders and positions are closed"
-            return "; ".join((closed, *self._owners))
-        if isinstance(event, WriteOffRequested):
-            return f"the book holds no {event.instrument}"
-        if isinstance(event, RulesProposed):
+    def _describe_effect(self, command: Command) -> str:
+        """Return the end of the sentence that reports a completed command to the operator."""
+        if isinstance(command, KillSwitchPulled):
+            if self.owner_holdings:  # the account is not empty, although the book is
+                return "; ".join(("the book has no order or position left", *self._owner_holding_remarks))
+            return "all orders and positions are closed"
+        if isinstance(command, WriteOffRequested):
+            return f"the book holds no {command.instrument}"
+        if isinstance(command, RulesProposed):
             return "nothing changes until an operator agrees"
-        if isinstance(event, TradeWithdrawn):
+        if isinstance(command, TradeWithdrawn):
             return "is in effect; an entry may still fill until the venue has canceled it"
+
         effect = self.decided or "is in effect"
-        return f"{effect} (request {event.id})" if isinstance(event, TradeRequested) else effect
+        return f"{effect} (request {command.id})" if isinstance(command, TradeRequested) else effect

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from itertools import islice
 
-import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.policy.resumes import has_lifted_all
 from quorum.schemas.base import Event
@@ -34,14 +34,14 @@ from quorum.streams.ops.command_signing import signed
 from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 
 POLL_S = 0.2
-VENUE_S = 3.0
-"""Seconds to wait for the executor's answer to a manual trade."""
-MAX_ANSWER_BLOCKS = 4
-"""Number of blocks, about 8,800 records, searched for the answer to a command."""
+VENUE_ANSWER_WAIT_S = 3.0
+"""How long to wait for the executor's answer to a manual trade."""
+MAX_SEARCHED_BLOCKS = 4
+"""The number of blocks, about 8,800 records, that are searched for the answer to a command."""
 MAX_NAMED_ORDERS = 3
 ALERTS = TOPIC_OF[AlertRaised]
 DECISIONS = TOPIC_OF[TradeRejected]
-FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
+WATCHED_TOPICS = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
 def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool = True) -> CommandOutcome:
@@ -54,157 +54,243 @@ def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool
     """
     event = signed(unsigned, event_log) if sign else unsigned
     check(event, event.observed_at)
-    until = time.monotonic() + wait_s
-    outcome = event_log.submit(event, until)
-    return wait_for_effect(event_log, event, outcome.seq, until) if outcome.seq else outcome
+
+    deadline_s = time.monotonic() + wait_s
+    outcome = event_log.submit(event, deadline_s)
+    is_journaled = outcome.seq > 0
+    return wait_for_effect(event_log, event, outcome.seq, deadline_s) if is_journaled else outcome
 
 
-def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float) -> CommandOutcome:
-    """Follow the book until the command, its journal record `seq`, has taken effect or the time is up."""
+def wait_for_effect(event_log: EventLog, command: Command, seq: int, deadline_s: float) -> CommandOutcome:
+    """Wait until the command in journal record `seq` has taken effect, or `time.monotonic()` reaches the deadline."""
     try:
-        return _follow(event_log, event, seq, until)
-    except event_log.errors as error:  # to the caller, that would mean that nothing was sent
+        return _watch_until_final(event_log, command, seq, deadline_s)
+    except event_log.errors as error:  # an exception would tell the caller that nothing was sent
         return CommandOutcome(seq=seq, unknown=str(error))
 
 
-def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> CommandOutcome:
-    with event_log.watcher(FOLLOWED) as watcher:
+def _watch_until_final(event_log: EventLog, command: Command, seq: int, deadline_s: float) -> CommandOutcome:
+    """Poll the book until the outcome of the command in journal record `seq` is final or the time is up."""
+    book = command.key
+    with event_log.watcher(WATCHED_TOPICS) as watcher:
         while True:
-            view = watcher.overview.books.get(event.key) or BookView(book=event.key)
-            outcome = CommandOutcome(seq=seq, taken_seq=view.seq or 0, stopped=view.stopped)
-            if outcome.is_processed and isinstance(event, KillSwitchPulled):
-                outcome = _after_kill(event_log, view, event, outcome)
-            elif outcome.is_processed and isinstance(event, WriteOffRequested):
-                held = () if _desk_refusal(event_log, event, seq) else _held(event_log, view, event.instrument)
-                outcome = msgspec.structs.replace(outcome, left=held)
-            if outcome.is_processed:
-                outcome = _answered(event_log, event, outcome)
-            if outcome.is_final or time.monotonic() >= until:
+            view = watcher.overview.books.get(book) or BookView(book=book)
+            outcome = _current_outcome(event_log, view, command, seq)
+            if outcome.is_final or time.monotonic() >= deadline_s:
                 break
             watcher.follow(POLL_S)
-        if outcome.decided and view.reporting:
-            return _with_rejection(event_log, watcher, event, outcome, min(until, time.monotonic() + VENUE_S))
-        obstacles = tuple(view.venue_problems(time.time_ns()))
-        return msgspec.structs.replace(outcome, obstacles=obstacles if outcome.left else ())
+
+        # The venue may still reject a trade that risk has approved, so wait briefly for its answer.
+        if outcome.decided and view.quorum_executor_venues:
+            venue_deadline_s = min(deadline_s, time.monotonic() + VENUE_ANSWER_WAIT_S)
+            return _wait_for_venue_answers(event_log, watcher, command, outcome, venue_deadline_s)
+
+        # If something is still open, a broken executor may be the reason.
+        venue_problems = tuple(view.venue_problems(time.time_ns()))
+        return replace(outcome, venue_problems=venue_problems if outcome.still_open else ())
 
 
-def _with_rejection(
-    event_log: EventLog, watcher: Watcher, event: Command, outcome: CommandOutcome, until: float
-) -> CommandOutcome:
-    """Wait for the answers to a trade's orders, and add a rejection. It refuses a trade that has no other order."""
-    view = watcher.overview.books[event.key]
-    approvals = {each.id for each in _decisions(event_log, event, outcome)}
-    emitted = emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq)
-    orders = {x.id for x in emitted if type(x) is OrderRequested and x.approval in approvals and not x.protects}
-    while not all(watcher.overview.is_answered(view, each) for each in orders) and time.monotonic() < until:
-        watcher.follow(POLL_S)
-    if view.rejected is None or view.rejected.order not in orders:
+def _current_outcome(event_log: EventLog, view: BookView, command: Command, seq: int) -> CommandOutcome:
+    """Return how far the command in journal record `seq` has come, according to the book's view and its log."""
+    outcome = CommandOutcome(seq=seq, taken_seq=view.seq or 0, stop_reason=view.stopped)
+    if not outcome.is_processed:
         return outcome
-    text = f"{outcome.decided}, but the executor reports a rejection: {view.rejected.reason}"
-    return msgspec.structs.replace(outcome, decided=text, refused=text if len(orders) == 1 else "")
+
+    # A kill and a write-off are complete only once their positions are gone.
+    if isinstance(command, KillSwitchPulled):
+        outcome = _with_exposure_after_kill(event_log, view, command, outcome)
+    elif isinstance(command, WriteOffRequested) and not _desk_refusal(event_log, command, seq):
+        outcome = replace(outcome, still_open=_describe_positions(event_log, view, command.instrument))
+    return _with_desk_answer(event_log, command, outcome)
 
 
-def _answered(event_log: EventLog, event: Command, outcome: CommandOutcome) -> CommandOutcome:
-    """Add the desk's answer to the outcome of a command that it has processed."""
-    refused = _desk_refusal(event_log, event, outcome.seq)
-    if isinstance(event, BookResumed) and not refused:
-        alerts = list(_answers(event_log, AlertRaised, event, outcome.seq))
-        still_open = "" if not alerts or has_lifted_all(event, alerts) else alerts[0].text
-        return msgspec.structs.replace(outcome, decided=still_open)
-    if refused or not isinstance(event, TradeRequested | TradeConfirmed):
-        return msgspec.structs.replace(outcome, refused=refused)
-    if alert := next(_answers(event_log, AlertRaised, event, outcome.seq), None):
-        return msgspec.structs.replace(outcome, decided=alert.text)
-    return outcome.with_decisions(event, _decisions(event_log, event, outcome))
+def _wait_for_venue_answers(
+    event_log: EventLog, watcher: Watcher, command: Command, outcome: CommandOutcome, deadline_s: float
+) -> CommandOutcome:
+    """Wait for the venue's answers to the orders of a manual trade. Return the outcome, with any rejection added."""
+    view = watcher.overview.books[command.key]
+    approval_ids = {decision.id for decision in _risk_decisions(event_log, command, outcome)}
+    order_ids = set()
+    for event in emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq):
+        if type(event) is OrderRequested and event.approval in approval_ids and not event.protects:
+            order_ids.add(event.id)
+
+    while time.monotonic() < deadline_s:
+        if all(watcher.overview.is_answered(view, order_id) for order_id in order_ids):
+            break
+        watcher.follow(POLL_S)
+
+    rejection = view.last_rejection
+    if rejection is None or rejection.order not in order_ids:
+        return outcome
+
+    # The command counts as refused only if it has no other order, as a reversal has.
+    text = f"{outcome.decided}, but the executor reports a rejection: {rejection.reason}"
+    return replace(outcome, decided=text, refused=text if len(order_ids) == 1 else "")
 
 
-def _decisions(event_log: EventLog, event: Command, outcome: CommandOutcome) -> list[Event]:
+def _with_desk_answer(event_log: EventLog, command: Command, outcome: CommandOutcome) -> CommandOutcome:
+    """Return the outcome of a processed command with the desk's answer added: a refusal, a remark or a decision."""
+    refusal = _desk_refusal(event_log, command, outcome.seq)
+    if refusal:
+        return replace(outcome, refused=refusal)
+
+    # A resume may leave some breakers open, and its alert then says so.
+    if isinstance(command, BookResumed):
+        alerts = list(_events_caused_by(event_log, AlertRaised, command, outcome.seq))
+        is_partly_resumed = bool(alerts) and not has_lifted_all(command, alerts)
+        return replace(outcome, decided=alerts[0].text if is_partly_resumed else "")
+
+    if not isinstance(command, TradeRequested | TradeConfirmed):
+        return outcome
+
+    # The desk answers a trade either with an alert, as when it needs no order, or with risk's decisions.
+    alert = next(_events_caused_by(event_log, AlertRaised, command, outcome.seq), None)
+    if alert is not None:
+        return replace(outcome, decided=alert.text)
+    return outcome.with_decisions(command, _risk_decisions(event_log, command, outcome))
+
+
+def _risk_decisions(event_log: EventLog, command: Command, outcome: CommandOutcome) -> list[Event]:
     """Return risk's decisions so far on the trade that a command has requested or confirmed."""
-    since = list(emitted_at(event_log, DECISIONS, event.key, outcome.seq, outcome.taken_seq))
-    if not isinstance(event, TradeConfirmed):
-        return [each for each in since if getattr(each, "request", "") == event.id]
-    before = emitted_at(event_log, DECISIONS, event.key, 1, outcome.seq)
-    asked = next((x for x in before if isinstance(x, ConfirmationRequested) and x.id == event.confirmation), None)
-    return [x for x in since if asked and isinstance(x, TradeApproved | TradeRejected) and asked.is_about(x)]
+    book = command.key
+    later_decisions = list(emitted_at(event_log, DECISIONS, book, outcome.seq, outcome.taken_seq))
+    if not isinstance(command, TradeConfirmed):
+        return [decision for decision in later_decisions if getattr(decision, "request", "") == command.id]
+
+    # A decision does not name the confirmation, so it is matched with the earlier request for that confirmation.
+    for request in emitted_at(event_log, DECISIONS, book, 1, outcome.seq):
+        if isinstance(request, ConfirmationRequested) and request.id == command.confirmation:
+            return [
+                decision
+                for decision in later_decisions
+                if isinstance(decision, TradeApproved | TradeRejected) and request.is_about(decision)
+            ]
+    return []
 
 
-def _desk_refusal(event_log: EventLog, event: Command, seq: int) -> str:
-    """Return why a command that the desk has processed had no effect; empty if it had."""
-    for alert in _answers(event_log, AlertRaised, event, seq):
-        if alert.refuses or isinstance(event, TextAccepted | TextRejected):  # these alert only if they come too late
+def _desk_refusal(event_log: EventLog, command: Command, seq: int) -> str:
+    """Return why the processed command in journal record `seq` had no effect; empty if it had one."""
+    # The review of a text raises an alert only if it comes too late.
+    is_text_review = isinstance(command, TextAccepted | TextRejected)
+    for alert in _events_caused_by(event_log, AlertRaised, command, seq):
+        if alert.refuses or is_text_review:
             return alert.text
-    if isinstance(event, TradeDeclined) and not any(emitted_at(event_log, DECISIONS, event.key, seq)):
-        return f"confirmation {event.confirmation} is not open: it was answered, has lapsed, or is unknown"
-    return next((answer.reason for answer in _answers(event_log, BookChangeRefused, event, seq)), "")
+
+    # Declining an open confirmation always leads to a risk decision.
+    if isinstance(command, TradeDeclined) and not any(emitted_at(event_log, DECISIONS, command.key, seq)):
+        return f"confirmation {command.confirmation} is not open: it was answered, has lapsed, or is unknown"
+
+    refused_change = next(_events_caused_by(event_log, BookChangeRefused, command, seq), None)
+    return refused_change.reason if refused_change else ""
 
 
-def _answers[E: Event](event_log: EventLog, kind: type[E], event: Command, seq: int) -> Iterator[E]:
-    """Yield the events of a type that a command has caused. `seq` is its journal record."""
-    emitted = emitted_at(event_log, TOPIC_OF[kind], event.key, seq)
-    return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)
+def _events_caused_by[E: Event](event_log: EventLog, event_type: type[E], command: Command, seq: int) -> Iterator[E]:
+    """Yield the events of a type that the command in journal record `seq` has caused."""
+    events = emitted_at(event_log, TOPIC_OF[event_type], command.key, seq)
+    return (event for event in events if isinstance(event, event_type) and event.cause == command.id)
 
 
-def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last: int = 0) -> Iterator[Event]:
-    """Yield the events on a topic that followed from a book's journal record `seq`, or from there to `last`."""
-    for own in islice(event_log.newest(topic, book), MAX_ANSWER_BLOCKS):
-        yield from (each for each in own if seq <= each.seq <= max(seq, last))
-        if any(0 < each.seq < seq for each in own):
+def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last_seq: int = 0) -> Iterator[Event]:
+    """Yield the events on a topic that followed from a book's journal record `seq`, or from there to `last_seq`."""
+    last_seq = max(seq, last_seq)
+    for block in islice(event_log.newest(topic, book), MAX_SEARCHED_BLOCKS):
+        yield from (event for event in block if seq <= event.seq <= last_seq)
+
+        # Blocks come newest first, so an earlier record ends the search. A `seq` of 0 does not come from the desk.
+        if any(0 < event.seq < seq for event in block):
             return
 
 
-def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
-    """Return the book's remaining positions and working orders as text. An executor in doubt rules none out."""
-    held = _held(event_log, view)
-    orders = view.working_orders
-    if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns(), bans=False)):
-        return ("possibly orders or positions that only the venue knows",)
-    known = (each.order for each in islice(view.projection.orders.values(), MAX_NAMED_ORDERS))
-    named = [
-        f"the {role_name(each.role)} to {each.side} {each.quantity:f} {each.instrument} (order {each.id})"
-        for each in known
-    ]
-    if rest := orders - len(named):
-        named.append(f"{rest} {'more' if named else 'working'} order{'s' if rest > 1 else ''}")
-    return (*held, *named)
+def _with_exposure_after_kill(
+    event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: CommandOutcome
+) -> CommandOutcome:
+    """Return the outcome of a kill with what is still open, in the book and at its venues."""
+    # A command that is sent again has a later time, so the desk's alert shows when the kill first took effect.
+    alerts = _events_caused_by(event_log, AlertRaised, kill, outcome.seq)
+    killed_at = min(event.occurred_at for event in (kill, *alerts))
 
+    open_in_book = _describe_positions_and_orders(event_log, view)
+    still_open = list(open_in_book)
+    owner_holdings = []
+    for venue in view.quorum_executor_venues:
+        report = view.executors.get(venue)
+        if report is None:
+            continue
 
-def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: CommandOutcome) -> CommandOutcome:
-    """Add what a kill has left in the book and at its venues. Only a look at a venue since then rules anything out."""
-    alerts = _answers(event_log, AlertRaised, kill, outcome.seq)  # a repeat of the command has a later time
-    killed_at = min(each.occurred_at for each in (kill, *alerts))
-    in_book = _remaining(event_log, view)
-    left = list(in_book)
-    others = []
-    for report in filter(None, map(view.executors.get, view.reporting)):
-        is_fresh = report.counted_at >= killed_at
+        # Only a look at the account since the kill can show that nothing remains there.
+        was_read_since_kill = report.counted_at >= killed_at
         if report.left:
-            left.append(f"{report.venue} {'shows' if is_fresh else 'last showed'} {report.left}")
-        elif not (is_fresh or in_book):
-            left.append(f"possibly something at {report.venue}, which has not been read since the kill")
+            still_open.append(f"{report.venue} {'shows' if was_read_since_kill else 'last showed'} {report.left}")
+        elif not was_read_since_kill and not open_in_book:
+            still_open.append(f"possibly something at {report.venue}, which has not been read since the kill")
         if report.others:
-            others.append(report.others)
-    return msgspec.structs.replace(outcome, left=tuple(left), doubts=tuple(view.doubts), others=tuple(others))
+            owner_holdings.append(report.others)
+
+    return replace(
+        outcome,
+        still_open=tuple(still_open),
+        unbooked_positions=tuple(view.doubts),
+        owner_holdings=tuple(owner_holdings),
+    )
 
 
-def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:
-    """Return the book's positions as text, in one instrument or in all."""
-    positions = positions_of(event_log, view.book) if view.desk_positions is None else view.desk_positions
-    held = tuple(f"{quantity:f} {name}" for name, quantity in sorted(positions.items()) if instrument in ("", name))
-    return held if view.adds_up(positions.values()) else (*held, f"unknown positions (`{PORTFOLIO}` lacks records)")
+def _describe_positions_and_orders(event_log: EventLog, view: BookView) -> tuple[str, ...]:
+    """Return a phrase for each of a book's open positions and working orders. Only the first orders are named."""
+    position_phrases = _describe_positions(event_log, view)
+    order_count = view.working_orders
+
+    # While its executor has a problem, a book that looks flat may not know of everything at the venue.
+    looks_flat = not position_phrases and order_count == 0
+    if looks_flat and view.quorum_executor_venues and any(view.venue_problems(time.time_ns(), with_entry_bans=False)):
+        return ("possibly orders or positions that only the venue knows",)
+
+    order_phrases = []
+    for working in islice(view.projection.orders.values(), MAX_NAMED_ORDERS):
+        order = working.order
+        order_phrases.append(
+            f"the {role_name(order.role)} to {order.side} {order.quantity:f} {order.instrument} (order {order.id})"
+        )
+
+    unnamed_count = order_count - len(order_phrases)
+    if unnamed_count > 0:
+        adjective = "more" if order_phrases else "working"
+        order_phrases.append(f"{unnamed_count} {adjective} order{'s' if unnamed_count > 1 else ''}")
+    return (*position_phrases, *order_phrases)
+
+
+def _describe_positions(event_log: EventLog, view: BookView, only_instrument: str = "") -> tuple[str, ...]:
+    """Return a phrase for each of a book's open positions, in one instrument or in all."""
+    positions = view.reported_positions
+    if positions is None:  # the desk has too many to list, or has not reported yet
+        positions = positions_of(event_log, view.book)
+
+    phrases = []
+    for instrument, position in sorted(positions.items()):
+        if not only_instrument or instrument == only_instrument:
+            phrases.append(f"{position:f} {instrument}")
+    if not view.matches_checksum(positions.values()):
+        phrases.append(f"unknown positions (`{PORTFOLIO}` lacks records)")
+    return tuple(phrases)
 
 
 def positions_of(event_log: EventLog, book: str) -> dict[str, Decimal]:
-    """Return the quantity of each instrument that a book holds, regardless of when the position last changed."""
-    flat_at = 0
-    newest = dict[str, PositionChanged]()
+    """Return a book's open positions by instrument, by reading `portfolio` back to when the book was last flat."""
+    last_flat_seq = 0
+    last_changes: dict[str, PositionChanged] = {}
     for block in event_log.newest(PORTFOLIO, book):
         for event in block:
             if isinstance(event, EquityMarked) and not event.gross_exposure:
-                flat_at = max(flat_at, event.seq)
-            elif isinstance(event, PositionChanged) and (
-                event.instrument not in newest or event.seq >= newest[event.instrument].seq
-            ):
-                newest[event.instrument] = event
-        if flat_at:
-            break  # the book was flat, so older positions are closed
-    return {name: event.quantity for name, event in newest.items() if event.quantity and event.seq > flat_at}
+                last_flat_seq = max(last_flat_seq, event.seq)
+            elif isinstance(event, PositionChanged):
+                last_change = last_changes.get(event.instrument)
+                if last_change is None or event.seq >= last_change.seq:
+                    last_changes[event.instrument] = event
+        if last_flat_seq > 0:
+            break  # all positions in older blocks are closed
+
+    return {
+        instrument: change.quantity
+        for instrument, change in last_changes.items()
+        if change.quantity != 0 and change.seq > last_flat_seq
+    }

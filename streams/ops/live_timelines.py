@@ -166,7 +166,7 @@ class TimelineFollower(ABC):
         timeline = self.timelines[book]
         for event in events:
             if type(event) is OrderAccepted:
-                self.overview.books[book].take_acceptance(event)
+                self.overview.books[book].detect_other_executor(event)
         add_events(timeline, self._pending.pop(book))
         timeline.last_seq = min(self._journaled[book], self._processed[book])
         timeline.locked = self.overview.books[book].locked

@@ -1,7 +1,7 @@
 """The current state of every book, from the newest records of the topics and all that follow.
 
 Settings are read first. The order of the other topics matters only between a split and fills, and duplicates change
-nothing. Only the newest records are read, so older facts may be missing; `Overview.partial` shows where.
+nothing. Only the newest records are read, so older events may be missing; `Overview.partial` shows where.
 """
 
 from abc import ABC, abstractmethod
@@ -58,9 +58,9 @@ from quorum.streams.ops.book_view import BookView
 from quorum.streams.transports.kafka.settings import partition_of
 
 PORTFOLIO = "portfolio"
-ALL = 1 << 62
+ALL_OFFSETS = 1 << 62
 NEWEST = {
-    BOOKS: ALL,
+    BOOKS: ALL_OFFSETS,
     PROGRESS: 500,
     EXECUTORS: 500,
     PORTFOLIO: 2_000,
@@ -73,6 +73,8 @@ NEWEST = {
 }
 """Number of newest offsets to read per partition, by topic. Of `portfolio`, everything since yesterday is read too."""
 
+type _BookAndId = tuple[str, str]
+
 
 class Overview:
     """The state of all books, built from the records it receives."""
@@ -84,145 +86,187 @@ class Overview:
         """Partitions of which only the newest records were read."""
         self.missing_topics: set[str] = set()
         """Topics that do not exist. Shared by all views."""
-        self._unjournaled: set[str] = set()
-        """Shared by all views, because a dead letter names no book."""
-        self._seqs: dict[tuple[str, str], int] = {}
-        self._known: set[tuple[str, str, str]] = set()
-        """Book, kind and id of the orders and actions that were applied, and of the texts that were decided."""
-        self._early: dict[tuple[str, str], list[OrderAnswer]] = {}
-        """Answers that wait for their order, by book and order. A stop's level may count from one of them."""
-        self._copies: dict[tuple[str, str], OrderRequested] = {}
-        """Copied orders that wait for an answer. With a new secret, those that ended long ago are copied too."""
+        self._sequencer_refused_ids: set[str] = set()
+        """The ids of the commands that the sequencer has refused. All views share it: a dead letter names no book."""
+        self._last_seqs: dict[tuple[str, str], int] = {}
+        """By book and series of `_SERIES_OF`, the journal record of the newest event that was applied."""
+        self._applied_orders: set[_BookAndId] = set()
+        self._applied_corporate_actions: set[_BookAndId] = set()
+        self._decided_texts: set[_BookAndId] = set()
+        self._answers_awaiting_order: dict[_BookAndId, list[OrderAnswer]] = {}
+        """The answers that were read before their order. A stop's level may count from one of them."""
+        self._copies_awaiting_answer: dict[_BookAndId, OrderRequested] = {}
+        """The executor's copies of orders that have no answer yet."""
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
-        """Update the last journal record of each book. `written_at` is when the last record was written, in ns."""
+        """Record how far the journals reach. `seqs` has each book's last record, written at `written_at`."""
         for book, seq in seqs.items():
-            view = self._view(book)
+            view = self._get_or_add_view(book)
             view.journal_seq = max(seq, view.journal_seq or 0)
             view.journal_at = max(written_at, view.journal_at)
 
     def apply(self, event: Event) -> None:
-        """Process an event from any of the topics."""
+        """Update the view of the book that an event concerns. The event may come from any topic."""
         if isinstance(event, RecordRefused):
-            if event.position.startswith(f"{CONTROL}/") and reason_class(event.reason) not in (DUPLICATE, CONFLICT):
-                self._unjournaled.add(event.key)
+            # A command that was refused only for its repeated id is in the journal already.
+            is_command = event.position.startswith(f"{CONTROL}/")
+            if is_command and reason_class(event.reason) not in (DUPLICATE, CONFLICT):
+                self._sequencer_refused_ids.add(event.key)
             return
+
         handler = _HANDLERS.get(type(event))
-        book = event.book or event.key
+        book = event.book or event.key  # a command names its book in the key
         if handler is None or not BOOK_NAME.fullmatch(book):
             return
-        stream = (book, _STREAM.get(type(event), ""))
-        if stream[1]:
-            if event.seq < self._seqs.get(stream, 0):
-                return  # sent again after a restart
-            self._seqs[stream] = event.seq
-        handler(self, self._view(book), event)
+
+        # A restarted desk sends its last events again, and they must not replace newer ones.
+        series = _SERIES_OF.get(type(event))
+        if series is not None:
+            if event.seq < self._last_seqs.get((book, series), 0):
+                return
+            self._last_seqs[book, series] = event.seq
+
+        handler(self, self._get_or_add_view(book), event)
 
     def trusts(self, topic: str, event: Event) -> bool:
-        """Return whether an event is legitimate on this topic. The book's settings must have been applied.
+        """Return whether an event is legitimate on this topic. The book's settings must have been applied."""
+        if topic not in TOPICS_OF[type(event)]:
+            return False
 
-        Its type must belong to the topic, and a book with real accounts takes nothing from `paper-fills`.
-        """
+        # A simulated fill must never count for a book with real accounts.
         view = self.books.get(event.book or event.key)
-        return topic in TOPICS_OF[type(event)] and not (topic == PAPER_FILLS and view and view.accounts)
+        has_accounts = view is not None and bool(view.accounts)
+        return not (topic == PAPER_FILLS and has_accounts)
 
     def in_order(self, *, retired: bool = False) -> list[BookView]:
-        """Return the books that have settings or a journal, by name; retired ones only if requested.
+        """Return the books that have settings or a journal, sorted by name; retired ones only if requested.
 
         All others are left out, because a command may name a book that does not exist.
         """
-        known = (view for view in self.books.values() if view.has_settings or view.journal_seq or view.seq)
-        return sorted((view for view in known if retired or not view.projection.is_retired), key=lambda view: view.book)
+        views = [view for view in self.books.values() if view.has_settings or view.journal_seq or view.seq]
+        if not retired:
+            views = [view for view in views if not view.projection.is_retired]
+        return sorted(views, key=lambda view: view.book)
 
     def partial_of(self, book: str) -> bool:
         """Return whether a book's view may lack positions, breakers or orders, as old records were not read."""
         return partition_of(book) in self.partial
 
-    def is_answered(self, view: BookView, order: str) -> bool:
+    def is_answered(self, view: BookView, order_id: str) -> bool:
         """Return whether an order is known to be accepted or to have ended."""
-        working = view.projection.orders.get(order)
-        is_known = (view.book, "order", order) in self._known or (view.book, order) in self._early
-        return working.is_accepted if working else is_known
+        working_order = view.projection.orders.get(order_id)
+        if working_order is not None:
+            return working_order.is_accepted
 
-    def _view(self, book: str) -> BookView:
+        # It is not working, so it has ended, or its answer was read first, or nothing of it has been read.
+        key = view.book, order_id
+        return key in self._applied_orders or key in self._answers_awaiting_order
+
+    def _get_or_add_view(self, book: str) -> BookView:
+        """Return the view of a book, and add an empty one if the book is new."""
         if book not in self.books:
-            self.books[book] = BookView(book=book, unjournaled=self._unjournaled, missing_topics=self.missing_topics)
-            if self.partial_of(book):
-                self.books[book].projection.profit_before_today = None
+            view = BookView(
+                book=book, sequencer_refused_ids=self._sequencer_refused_ids, missing_topics=self.missing_topics
+            )
+            if self.partial_of(book):  # the book's earlier profit may be in records that were not read
+                view.projection.profit_before_today = None
+            self.books[book] = view
         return self.books[book]
 
-    # Handlers hold back what arrives late or twice, and pass the rest to the projection
+    # Handlers filter out what arrives late or twice, and pass the rest to the projection
 
     def project(self, view: BookView, event: Event) -> None:
         view.projection.apply(event)
 
     def on_book_changed(self, view: BookView, event: BookChanged) -> None:
-        view.take_settings(event)
+        view.apply_settings(event)
 
     def on_executor_reported(self, view: BookView, event: ExecutorReported) -> None:
         view.executors[event.venue] = event
 
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
+        """Copy the desk's progress report into the book's view."""
         view.seq = event.seq
         view.entry_at = event.observed_at
         view.bars_needed = event.bars_needed
         view.warm_at = event.warm_at
         view.manual = event.manual
         view.locked = event.locked
-        view.gross_quantity = event.gross_quantity
-        view.desk_orders = event.working_orders
+        view.reported_gross_quantity = event.gross_quantity
+        view.reported_order_count = event.working_orders
         view.unanswered_since = event.unanswered_since
         view.stalled = event.stalled
         view.has_other_executor |= event.own_executor
         view.halts = event.halts or {}
         view.unbooked = event.unbooked or {}
-        view.desk_positions = event.positions
+        view.reported_positions = event.positions
         view.valuation = event.valuation
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
-        view.position_seq = event.seq
-        view.changes[event.instrument] = event
+        view.last_position_change_seq = event.seq
+        view.last_position_changes[event.instrument] = event
         view.projection.apply(event)
 
     def on_alert_raised(self, view: BookView, event: AlertRaised | ProcessingFailed) -> None:
+        """Record an alert in the book's view, with what it says about a command or about a feed's prices."""
         view.projection.apply(event)
-        view.answered.add(event.cause)
-        if isinstance(event, AlertRaised) and event.refuses:
-            view.refused.add(event.refuses)
-        if isinstance(event, AlertRaised) and event.kind == "stale-data" and not event.seq:
-            view.holds[event.key] = event
-        if view.alert is None or event.observed_at >= view.alert.observed_at:
-            view.alert = event
+
+        # The desk answers commands with alerts, so an alert shows that its cause was processed or refused.
+        view.alert_cause_ids.add(event.cause)
+        if isinstance(event, AlertRaised):
+            if event.refuses:
+                view.desk_refused_ids.add(event.refuses)
+            is_from_desk = event.seq != 0
+            if event.kind == "stale-data" and not is_from_desk:  # a feed begins or ceases to withhold prices
+                view.price_hold_alerts[event.key] = event
+
+        if view.last_alert is None or event.observed_at >= view.last_alert.observed_at:
+            view.last_alert = event
             if isinstance(event, AlertRaised) and event.severity == "critical":
-                view.critical_alert = event
+                view.last_critical_alert = event
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
-        if (view.book, "order", event.id) not in self._known:
-            self._known.add((view.book, "order", event.id))
-            for each in (event, *self._early.pop((view.book, event.id), ())):
-                view.projection.apply(each)
+        """Apply an order once, followed by its answers that were read before it, from another topic."""
+        key = view.book, event.id
+        if key in self._applied_orders:
+            return
+        self._applied_orders.add(key)
+
+        view.projection.apply(event)
+        for answer in self._answers_awaiting_order.pop(key, ()):
+            view.projection.apply(answer)
 
     def on_corporate_action_applied(self, view: BookView, event: CorporateActionApplied) -> None:
-        if (view.book, "action", event.id) not in self._known:
-            self._known.add((view.book, "action", event.id))
+        key = view.book, event.id
+        if key not in self._applied_corporate_actions:
+            self._applied_corporate_actions.add(key)
             view.projection.apply(event)
 
     def on_request_copied(self, view: BookView, event: RequestCopied) -> None:
+        """Use an executor's copy of an order or a cancel, in case the original is lost or too old to be read."""
         request = original_of(event)
         if isinstance(request, OrderRequested):
-            self._copies[view.book, request.id] = request
-        elif request:
+            # An executor with a new secret also copies orders that ended long ago. They would seem to be working, so a
+            # copy counts only once an answer to it is read.
+            self._copies_awaiting_answer[view.book, request.id] = request
+        elif request is not None:
             self.apply(request)
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
+        """Apply a venue's answer to an order. If the order has not been read yet, also keep the answer for then."""
         if isinstance(event, OrderRejected):
-            view.rejected = event
+            view.last_rejection = event
         elif isinstance(event, OrderAccepted):
-            view.take_acceptance(event)
-        if copied := self._copies.pop((view.book, event.order), None):
-            self.on_order_requested(view, copied)
-        if (view.book, "order", event.order) not in self._known:
-            self._early.setdefault((view.book, event.order), []).append(event)
+            view.detect_other_executor(event)
+
+        # The order itself may be lost or too old to be read. The executor's copy then stands in for it.
+        key = view.book, event.order
+        copied_order = self._copies_awaiting_answer.pop(key, None)
+        if copied_order is not None:
+            self.on_order_requested(view, copied_order)
+
+        if key not in self._applied_orders:
+            self._answers_awaiting_order.setdefault(key, []).append(event)
         view.projection.apply(event)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
@@ -234,12 +278,12 @@ class Overview:
         view.requests.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
-        if (view.book, "text", event.cause) not in self._known:
+        if (view.book, event.cause) not in self._decided_texts:
             view.projection.apply(event)
 
     def on_text_decided(self, view: BookView, event: TextAccepted | TextRejected | NewsVetted | NewsDiscarded) -> None:
         if event.text:
-            self._known.add((view.book, "text", event.text))
+            self._decided_texts.add((view.book, event.text))
             view.projection.flagged.pop(event.text, None)
 
     def on_command(self, view: BookView, event: BookPaused | BookResumed | KillSwitchPulled) -> None:
@@ -250,14 +294,14 @@ _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     **dict.fromkeys(PROJECTED - {TradeConfirmed}, Overview.project),
     **handlers_of(Overview),
 }
-_STREAM: dict[type[Event], str] = {
+_SERIES_OF: dict[type[Event], str] = {
     JournalProcessed: "progress",
     EquityMarked: "equity",
     PositionChanged: "positions",
     BreakerTripped: "breakers",
     BreakerReset: "breakers",
 }
-"""Streams of events in which only the newest one counts. Older ones that arrive again are skipped."""
+"""The series of events in which only the newest one counts. Older ones that arrive again are skipped."""
 HANDLED_TYPES = frozenset(kind.__name__ for kind in _HANDLERS) | {RecordRefused.__name__}
 
 
@@ -288,8 +332,9 @@ class Watcher(ABC):
 def joined(watchers: Sequence[Watcher]) -> Overview:
     """Merge the overviews of several logs, to list their books. Two books of the same name are both kept."""
     overview = Overview()
-    for number, watcher in enumerate(watchers):
+    for log_number, watcher in enumerate(watchers):
         for view in watcher.overview.in_order(retired=True):
-            overview.books[f"{view.book}/{number}" if view.book in overview.books else view.book] = view
+            unique_name = f"{view.book}/{log_number}" if view.book in overview.books else view.book
+            overview.books[unique_name] = view
         overview.partial |= watcher.overview.partial
     return overview

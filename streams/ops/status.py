@@ -18,14 +18,14 @@ if TYPE_CHECKING:  # they load numpy, without which the web server starts sooner
     from quorum.streams.ops.book_view import BookView
     from quorum.streams.ops.overview import Overview
 OUT_OF_ORDER: frozenset[State] = frozenset({"stopped", "no worker", "behind", "no venue"})
-NAMED_STALE = 3
+MAX_NAMED_STALE_INSTRUMENTS = 3
 MAX_DUST = Decimal("0.01")
 """Fraction of a position (0.01 is 1 %) that may be uncovered while its stops still count as covering all of it.
 
 A fee paid in the base asset leaves a remainder below one lot, which no stop order can cover.
 """
-StopKept = Literal["none", "unknown", "simulated", "venue", "partly", "executor", "unconfirmed", "own"]
-_STOP_WORDS: dict[StopKept, str] = {
+StopLocation = Literal["none", "unknown", "simulated", "venue", "partly", "executor", "unconfirmed", "own"]
+_STOP_WORDS: dict[StopLocation, str] = {
     "none": "no stop",
     "unknown": "stop unknown",
     "simulated": "stop {} (simulated)",
@@ -48,7 +48,7 @@ class HeldPosition(msgspec.Struct, frozen=True, kw_only=True):
     unrealised_pnl: Decimal | None
     stops: tuple[Decimal, ...]
     """The prices of its stops, lowest first. Each entry may have its own."""
-    stop_kept: StopKept
+    stop_kept: StopLocation
     """Where the position's stops are kept.
 
     `venue`: stop orders for the whole position rest at the venue. `executor`: no stop rests there, so the stops work
@@ -112,119 +112,163 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     def lines(self) -> list[str]:
         """Return the status as short lines of plain text."""
-        lines = [f"{self.book}: {self.state}, {self.money_text}", *filter(None, [self.reason]), self.equity_text]
-        for held in self.holdings:
-            worth = "" if held.price is None else f" at {held.price:,.8g} ({held.unrealised_pnl:+,.2f})"
-            lines.append(f"{held.quantity:f} {held.instrument}{worth}, {held.stop_text}")
+        lines = [f"{self.book}: {self.state}, {self.money_text}"]
+        if self.reason:
+            lines.append(self.reason)
+        lines.append(self.equity_text)
+
+        for position in self.holdings:
+            price_and_pnl = ""
+            if position.price is not None:
+                price_and_pnl = f" at {position.price:,.8g} ({position.unrealised_pnl:+,.2f})"
+            lines.append(f"{position.quantity:f} {position.instrument}{price_and_pnl}, {position.stop_text}")
+
         if not self.positions_known:
-            return [*lines, "positions unknown; check them at the venue"]
-        return lines if self.holdings else [*lines, "no positions"]
+            lines.append("positions unknown; check them at the venue")
+        elif not self.holdings:
+            lines.append("no positions")
+        return lines
 
 
-def status_of(view: BookView, now: int, logged: BookState | None = None) -> BookStatus:
-    """Return a book's status at `now`, in ns.
+def status_of(view: BookView, now: int, timeline_state: BookState | None = None) -> BookStatus:
+    """Return a book's status at `now`.
 
     A caller that tracks commands, breakers and orders in a timeline, instead of in `view`, passes that timeline's
-    newest state as `logged`.
+    newest state.
     """
-    state = view.state(now, logged.status if logged else None)
-    value = view.valuation
-    mark = view.mark
-    priced_at = value.priced_at if value else 0
-    needed = None if state in ("killed", "retired") else value  # such a book needs no prices
-    stale = needed.stale if needed else ()
-    held_back = view.held_back if needed else []
-    trips = logged.breakers if logged else view.projection.breakers.values()
-    blocked = "" if state == "retired" else view.blocked
-    halt = _about_halt(trips, view.halts) if state == "halted" or (view.halts and state != "retired") else ""
-    if state in OUT_OF_ORDER:
-        remarks = [blocked, _about_workers(view, state, now), halt]
+    state = view.state(now, timeline_state.status if timeline_state else None)
+    breaker_trips = timeline_state.breakers if timeline_state else view.projection.breakers.values()
+    orders = timeline_state.orders if timeline_state else view.projection.working_orders(view.tick_sizes)
+
+    valuation = view.valuation
+    equity_mark = view.mark
+    priced_at = valuation.priced_at if valuation else 0
+
+    # A book that no longer trades needs no prices, so their lack is no problem.
+    stale_instruments: tuple[str, ...] = ()
+    withheld_price_reasons: list[str] = []
+    price_remark = ""
+    if valuation and state not in ("killed", "retired"):
+        stale_instruments = valuation.stale
+        withheld_price_reasons = view.held_back
+        price_remark = about_prices(valuation)
+
+    # A halt is mentioned even if another state takes precedence over it.
+    is_halted = state == "halted" or (bool(view.halts) and state != "retired")
+    halt_remark = _describe_halt(breaker_trips, view.halts) if is_halted else ""
+    blocked_partitions = "" if state == "retired" else view.blocked_partitions_message
+    is_out_of_order = state in OUT_OF_ORDER
+    if is_out_of_order:
+        remarks = [blocked_partitions, _why_out_of_order(view, state, now), halt_remark]
     else:
-        remarks = [blocked, halt, *held_back, about_prices(needed)]
+        remarks = [blocked_partitions, halt_remark, *withheld_price_reasons, price_remark]
+
+    at_venues = f" at {', '.join(view.accounts)}" if view.accounts else ""
     return BookStatus(
         book=view.book,
         now=now,
         state=state,
-        is_alarming=state in OUT_OF_ORDER or bool(stale or blocked or held_back),
-        reason="; ".join(filter(None, remarks)),
+        is_alarming=is_out_of_order or bool(stale_instruments or blocked_partitions or withheld_price_reasons),
+        reason="; ".join(remark for remark in remarks if remark),
         money=view.money,
-        money_text=MONEY_WORDS[view.money] + (f" at {', '.join(view.accounts)}" if view.accounts else ""),
+        money_text=MONEY_WORDS[view.money] + at_venues,
         venues=view.accounts,
         currency=view.currency,
-        equity=mark.equity if mark else None,
-        pnl=mark.profit if mark else None,
-        pnl_today=logged.pnl_today if logged else view.profit_today(now),
+        equity=equity_mark.equity if equity_mark else None,
+        pnl=equity_mark.profit if equity_mark else None,
+        pnl_today=timeline_state.pnl_today if timeline_state else view.profit_today(now),
         priced_at=priced_at or None,
         price_age_s=round((now - priced_at) / NS_PER_S, 3) if priced_at else None,
-        stale=stale,
-        opens_at=value.opens_at if value and value.opens_at > now else None,
-        holdings=_holdings(view, logged.orders if logged else view.projection.working_orders(view.ticks), now),
-        positions_known=view.projects_positions if logged else view.knows_positions,
+        stale=stale_instruments,
+        opens_at=valuation.opens_at if valuation and valuation.opens_at > now else None,
+        holdings=_positions_with_stops(view, orders, now),
+        positions_known=view.projects_positions if timeline_state else view.knows_positions,
         lag=view.lag,
         manual=view.manual,
         locked=view.locked,
     )
 
 
-def _holdings(view: BookView, orders: Sequence[WorkingOrder], now: int) -> list[HeldPosition]:
-    values = {each.instrument: each for each in view.valuation.positions} if view.valuation else {}
-    stops = stops_of(orders)
-    holdings = []
-    without: StopKept = "unknown" if view.desk_orders > len(orders) else "none"
-    for name, quantity in view.positions.items():
-        value = values.get(name)
-        own = stops.get(name, [])
-        levels = tuple(sorted({plain(each.level) for each in own if each.level}))
-        kept = _stop_kept(view, own, quantity, now) if own else without
-        holdings.append(
+def _positions_with_stops(view: BookView, orders: Sequence[WorkingOrder], now: int) -> list[HeldPosition]:
+    """Return each open position of a book with its price, its PnL and the stops among the working `orders`."""
+    position_values = view.valuation.positions if view.valuation else ()
+    value_by_instrument = {value.instrument: value for value in position_values}
+    stops_by_instrument = stops_of(orders)
+
+    # If the desk has more orders than were read, a position that seems to have no stop may have one.
+    has_unread_orders = view.reported_order_count > len(orders)
+    location_without_stops: StopLocation = "unknown" if has_unread_orders else "none"
+
+    positions = []
+    for instrument, quantity in view.positions.items():
+        value = value_by_instrument.get(instrument)
+        stops = stops_by_instrument.get(instrument, [])
+        stop_levels = tuple(sorted({plain(stop.level) for stop in stops if stop.level}))
+        stop_location = _stop_location(view, stops, quantity, now) if stops else location_without_stops
+        positions.append(
             HeldPosition(
-                instrument=name,
+                instrument=instrument,
                 quantity=quantity,
                 price=value.price if value else None,
                 priced_at=value.priced_at if value else None,
                 unrealised_pnl=value.unrealised_pnl if value else None,
-                stops=levels,
-                stop_kept=kept,
-                stop_text=_STOP_WORDS[kept].format(", ".join(f"{each:f}" for each in levels)),
+                stops=stop_levels,
+                stop_kept=stop_location,
+                stop_text=_STOP_WORDS[stop_location].format(", ".join(f"{level:f}" for level in stop_levels)),
             )
         )
-    return holdings
+    return positions
 
 
 def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, list[WorkingOrder]]:
-    """Return the stops by instrument, without those whose entries have not begun to fill."""
-    unfilled = {each.order.id for each in orders if not each.filled}
+    """Return the stop orders that protect a position now, by instrument."""
+    unfilled_order_ids = {working.order.id for working in orders if not working.filled}
     stops = defaultdict(list)
-    for each in orders:
-        if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
-            stops[each.order.instrument].append(each)
+    for working in orders:
+        if working.order.role != "stop" or not working.level or working.is_canceling:
+            continue
+
+        # A stop is sent together with its entry, and protects nothing until that begins to fill.
+        entry_id = working.order.protects
+        if entry_id not in unfilled_order_ids:
+            stops[working.order.instrument].append(working)
     return stops
 
 
-def _stop_kept(view: BookView, stops: Sequence[WorkingOrder], quantity: Decimal, now: int) -> StopKept:
+def _stop_location(view: BookView, stops: Sequence[WorkingOrder], position: Decimal, now: int) -> StopLocation:
+    """Return where the stops of one position are kept, which decides whether they work while Quorum is down."""
     if view.money == "paper":
         return "simulated"
-    venue = venue_of(stops[0].order.instrument)
-    if view.has_settings and venue not in view.reporting:
+    instrument = stops[0].order.instrument
+    if view.has_settings and venue_of(instrument) not in view.quorum_executor_venues:
         return "own"
+
+    # `resting` is the quantity that rests at the venue as a stop order; None until the executor has said so.
     if stops[0].resting is None:
         return "unconfirmed"
-    if not (resting := total(each.resting or ZERO for each in stops)):
+    resting_quantity = total(stop.resting or ZERO for stop in stops)
+    if resting_quantity == 0:
         return "executor"
-    if view.is_down or any(view.venue_problems(now, bans=False)):
+
+    # Without a healthy executor, nobody would report that the stop orders have left the venue.
+    if view.is_down or any(view.venue_problems(now, with_entry_bans=False)):
         return "unconfirmed"
-    bare = quantity.copy_abs() - resting
-    dust = min(view.lot_sizes.get(stops[0].order.instrument, ZERO), resting * MAX_DUST)
-    return "venue" if bare <= ZERO or bare < dust else "partly"
+
+    # A fee paid in the base asset leaves a remainder below one lot, which no stop order can cover.
+    uncovered_quantity = position.copy_abs() - resting_quantity
+    dust_quantity = min(view.lot_sizes.get(instrument, ZERO), resting_quantity * MAX_DUST)
+    is_covered = uncovered_quantity <= ZERO or uncovered_quantity < dust_quantity
+    return "venue" if is_covered else "partly"
 
 
 def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str, object]:
     """Return the state of all books for JSON: money as decimal strings, times in ns, `null` if unknown."""
-    return {"now": now, "books": [_book(overview, view, now) for view in overview.in_order(retired=retired)]}
+    views = overview.in_order(retired=retired)
+    return {"now": now, "books": [_book_json(view, now, is_partial=overview.partial_of(view.book)) for view in views]}
 
 
-def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
-    projection = view.projection
+def _book_json(view: BookView, now: int, *, is_partial: bool) -> dict[str, object]:
+    """Return one book's object in the JSON of `quorum status`. `is_partial` says that old records were not read."""
     breakers = breakers_of(view)
     return {
         **msgspec.to_builtins(status_of(view, now)),
@@ -238,86 +282,111 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "age_s": round((now - view.entry_at) / NS_PER_S, 3) if view.entry_at else None,
         "equity_at": view.mark.at if view.mark else None,
         "cash": None if view.cash is None else str(view.cash),
-        "positions": {name: str(quantity) for name, quantity in view.positions.items()},
+        "positions": {instrument: str(position) for instrument, position in view.positions.items()},
         "breakers": {name: trip.until for name, trip in breakers.items()},
         "breaker_responses": {name: trip.response for name, trip in breakers.items()},
-        "orders": msgspec.to_builtins([each.order for each in projection.orders.values()]),
+        "orders": msgspec.to_builtins([working.order for working in view.projection.orders.values()]),
         "confirmations": msgspec.to_builtins(view.waiting(now)),
         "alert": msgspec.to_builtins(view.current_alert),
-        "partial": overview.partial_of(view.book),
+        "partial": is_partial,
     }
 
 
-def _about_workers(view: BookView, state: State, now: int) -> str:
-    """Return why a book is out of order at `now`, with any operator's command that its state hides."""
-    command = "killed" if view.command == "closing" else view.command
-    asked = f"; an operator has {command} it" if command else ""
-    match state:
-        case "stopped":
-            return f"stopped, {view.stopped}{asked}"
-        case "no worker" | "behind" | "no venue" if view.missing_topics:
-            return f"restore {', '.join(sorted(view.missing_topics))} before you start any worker{asked}"
-        case "no worker":
-            return f"{_why_no_worker(view, now)}{asked}"
-        case "behind" if view.lag is None:
-            return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
-        case "behind":
-            return f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} records behind, or not running{asked}"
-        case _:
-            return "; ".join(view.venue_problems(now)) + asked
+def _why_out_of_order(view: BookView, state: State, now: int) -> str:
+    """Return why a book is in one of the states `OUT_OF_ORDER` at `now`, and what to do about it."""
+    if state == "stopped":
+        reason = f"stopped, {view.stopped}"
+    elif view.missing_topics:
+        reason = f"restore {', '.join(sorted(view.missing_topics))} before you start any worker"
+    elif state == "no worker":
+        reason = _why_no_worker(view, now)
+    elif state == "behind" and view.lag is None:
+        reason = "no desk has read its journal recently; start one, or wait until it catches up"
+    elif state == "behind":
+        reason = f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} records behind, or not running"
+    else:
+        reason = "; ".join(view.venue_problems(now))
+
+    # These states take precedence over "paused" and "killed", so the reason has to mention such a command.
+    operator_action = "killed" if view.command == "closing" else view.command
+    return f"{reason}; an operator has {operator_action} it" if operator_action else reason
 
 
-def _about_halt(trips: Iterable[BreakerTripped], alerts: Mapping[str, str]) -> str:
-    """Return which breakers halt a book, how that ends, and why. `alerts` has the texts of their alerts."""
-    until = dict.fromkeys(alerts, 0) | {each.rule: each.until for each in trips if each.response in HALTING}
-    end = "ends by itself" if all(until.values()) else "waits for an operator"
-    causes = "; ".join(filter(None, alerts.values()))
-    return f"the halt by {', '.join(sorted(until))} {end}" + (causes and f" ({causes})")
+def _describe_halt(trips: Iterable[BreakerTripped], alert_by_breaker: Mapping[str, str]) -> str:
+    """Return which breakers halt a book, how that ends, and why."""
+    # An end time of 0 means that an operator must resume the book. That is assumed if the trip is too old to be read.
+    ends_at_by_breaker = dict.fromkeys(alert_by_breaker, 0)
+    for trip in trips:
+        if trip.response in HALTING:
+            ends_at_by_breaker[trip.rule] = trip.until
+    ending = "waits for an operator" if 0 in ends_at_by_breaker.values() else "ends by itself"
+
+    sentence = f"the halt by {', '.join(sorted(ends_at_by_breaker))} {ending}"
+    causes = "; ".join(alert for alert in alert_by_breaker.values() if alert)
+    return f"{sentence} ({causes})" if causes else sentence
 
 
-def about_prices(value: BookValue | None) -> str:
-    """Return which prices a book lacks, or when its market opens; empty if it has all."""
-    if value and value.stale:
-        more = f" and {value.stale_count - NAMED_STALE:,} more" if value.stale_count > NAMED_STALE else ""
-        names = ", ".join(value.stale[:NAMED_STALE]) + more
-        lack = f"no current price of {names}" if value.priced_at else f"no price of {names} has come yet"
-        return f"{lack}; if this lasts, see docs/runbook.md#stale-data"
-    if value and value.opens_at:
-        return f"the market opens on {datetime.fromtimestamp(value.opens_at // NS_PER_S, UTC):%a %Y-%m-%d at %H:%M} UTC"
+def about_prices(valuation: BookValue | None) -> str:
+    """Return which prices a book lacks, or when its market opens; empty if it has all prices."""
+    if valuation is None:
+        return ""
+
+    if valuation.stale:
+        instruments = ", ".join(valuation.stale[:MAX_NAMED_STALE_INSTRUMENTS])
+        unnamed_count = valuation.stale_count - MAX_NAMED_STALE_INSTRUMENTS
+        if unnamed_count > 0:
+            instruments += f" and {unnamed_count:,} more"
+        has_had_price = valuation.priced_at != 0
+        problem = f"no current price of {instruments}" if has_had_price else f"no price of {instruments} has come yet"
+        return f"{problem}; if this lasts, see docs/runbook.md#stale-data"
+
+    is_market_closed = valuation.opens_at != 0
+    if is_market_closed:
+        opening = datetime.fromtimestamp(valuation.opens_at // NS_PER_S, UTC)
+        return f"the market opens on {opening:%a %Y-%m-%d at %H:%M} UTC"
     return ""
 
 
 def _why_no_worker(view: BookView, now: int) -> str:
+    """Return why nothing is written to a book's journal, and what the operator should do."""
     if view.is_down:
-        command = view.continues_with or f"quorum {'live' if view.accounts else 'paper'} BOOK.yaml"
-        return f"its process is not running; continue it with `{command}`"
+        command_line = view.continues_with or f"quorum {'live' if view.accounts else 'paper'} BOOK.yaml"
+        return f"its process is not running; continue it with `{command_line}`"
     if view.journal_seq is None and view.seq:
         return (
             f"its journal is missing, although a desk had reached record {view.seq:,}; see docs/runbook.md#lost-topic"
         )
     if view.journal_seq is None:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"
-    silent = age_text(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
-    return f"no clock entry for {silent}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
+
+    # Other books may write to the same journal partition, so the time of a desk without a backlog is more exact.
+    is_desk_caught_up = view.lag == 0 and view.entry_at != 0
+    last_record_at = view.entry_at if is_desk_caught_up else view.journal_at
+    silence = age_text(now - last_record_at)
+    return f"no clock entry for {silence}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
 
 
-def age_text(ns: int) -> str:
-    """Format a duration; a negative one is marked as ahead of this machine's clock."""
-    seconds = abs(ns) / NS_PER_S
-    if seconds < 1:
-        return f"{seconds:.1f}s"
-    minutes, rest = divmod(int(seconds), 60)
+def age_text(age_ns: int) -> str:
+    """Format an age, such as "2m 5s". A negative one is marked as ahead of this machine's clock."""
+    total_seconds = abs(age_ns) / NS_PER_S
+    if total_seconds < 1:
+        return f"{total_seconds:.1f}s"
+
+    minutes, seconds = divmod(int(total_seconds), 60)
     hours, minutes = divmod(minutes, 60)
-    if hours:
-        span = f"{hours}h {minutes}m"
-    elif minutes:
-        span = f"{minutes}m {rest}s"
+    if hours > 0:
+        text = f"{hours}h {minutes}m"
+    elif minutes > 0:
+        text = f"{minutes}m {seconds}s"
     else:
-        span = f"{rest}s"
-    return f"{span} ahead" if ns < 0 else span
+        text = f"{seconds}s"
+    return f"{text} ahead" if age_ns < 0 else text
 
 
 def breakers_of(view: BookView) -> dict[str, BreakerTripped]:
     """Return a book's open breakers, sorted and named as `drawdown` or `flash_move INSTRUMENT`."""
-    trips = sorted(view.projection.breakers.items())
-    return {name if key == view.book else f"{name} {key}": trip for (name, key), trip in trips}
+    trips = {}
+    for (breaker, book_or_instrument), trip in sorted(view.projection.breakers.items()):
+        label = breaker if book_or_instrument == view.book else f"{breaker} {book_or_instrument}"
+        trips[label] = trip
+    return trips

@@ -19,16 +19,19 @@ class StatusBoard:
         health.probe("book", self._why_not_ready)
 
     def update(self, status: BookStatus) -> None:
-        """Show a newer status."""
-        stops: dict[tuple[str, str], float] = {
-            (each.instrument, each.stop_kept): float(each.stops[0 if each.quantity > 0 else -1])
-            for each in status.holdings
-            if each.stops
-        }
-        show_standing(status.book, BookGauges(status.state, status.money, stops))
+        """Show a newer status on the health pages and in the metrics."""
+        # The metrics show one stop per position: the farthest, which is a long's lowest and a short's highest.
+        stop_levels: dict[tuple[str, str], float] = {}
+        for position in status.holdings:
+            if position.stops:
+                farthest_level = min(position.stops) if position.quantity > 0 else max(position.stops)
+                stop_levels[position.instrument, position.stop_kept] = float(farthest_level)
+
+        show_standing(status.book, BookGauges(status.state, status.money, stop_levels))
         self._status = status
 
     def _why_not_ready(self) -> str:
-        if (status := self._status) is None:
+        status = self._status
+        if status is None:
             return "its log is being read"
         return f"{status.state}: {status.reason}" if status.is_alarming else ""

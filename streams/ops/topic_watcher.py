@@ -178,7 +178,7 @@ class KafkaWatcher(Watcher):
 
 def _note_blocked(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
     for name, view in overview.books.items():
-        view.blocked = blocked_partitions_message(
+        view.blocked_partitions_message = blocked_partitions_message(
             [each for each in blocked if each.concerns(name, has_accounts=bool(view.accounts))]
         )
 

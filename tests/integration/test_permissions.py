@@ -315,7 +315,7 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
         after = session.shown()
         held = after.projection
         had = before.projection
-        assert (held.positions, list(held.orders), after.alert) == (had.positions, [stop], before.alert)
+        assert (held.positions, list(held.orders), after.last_alert) == (had.positions, [stop], before.last_alert)
         assert (held.breakers, after.stopped, held.is_retired, set(session.engine.resting)) == ({}, "", False, resting)
         assert "forged-" not in topic_text(kafka, "journal")
 

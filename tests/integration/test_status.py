@@ -85,7 +85,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
     decide(kafka)
     with KafkaLog(kafka).watcher() as watcher, deciding(kafka):
         before = watcher.overview.books["btc"]
-        assert (before.state(before.entry_at), before.alert, before.lag) == ("no prices", None, 0)
+        assert (before.state(before.entry_at), before.last_alert, before.lag) == ("no prices", None, 0)
         assert before.state(time.time_ns() + 11 * NS_PER_S) == "no worker"
         with sequencing(kafka):
             publisher = KafkaPublisher(kafka)
@@ -96,10 +96,10 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
             for _ in range(round(PATIENCE_S / 0.25)):
                 watcher.follow(0.25)
                 view = watcher.overview.books["btc"]
-                if view.command and view.alert and view.projection.confirmations:
+                if view.command and view.last_alert and view.projection.confirmations:
                     break
         assert (view.command, [each.id for each in view.projection.confirmations.values()]) == ("paused", ["c1"])
-        assert isinstance(view.alert, AlertRaised)
+        assert isinstance(view.last_alert, AlertRaised)
 
 
 @pytest.mark.nightly

@@ -506,7 +506,7 @@ def test_an_unfinished_kill_names_the_orders_that_it_waits_for() -> None:
                 stage.trade(1)
             now = stage.kernel.now
             kill = KillSwitchPulled(id="k", key=BOOK.name, occurred_at=now, observed_at=now, operator="t", reason="t")
-            left = command(KafkaLog(KAFKA), kill, 5, sign=False).left
+            left = command(KafkaLog(KAFKA), kill, 5, sign=False).still_open
         stop = events(ORDERS)[0]
         assert f"the stop to {stop.side} {stop.quantity:f} {BTC} (order {stop.id})" in left
 

@@ -151,7 +151,7 @@ def _news(name: str, view: BookView, now: int) -> Iterator[Text]:
     """Yield the newest alert, and the newest rejection for an hour."""
     if alert := view.current_alert:
         yield _alert(name, alert)
-    if (rejected := view.rejected) and now - rejected.observed_at < NS_PER_HOUR:
+    if (rejected := view.last_rejection) and now - rejected.observed_at < NS_PER_HOUR:
         text = printable(f"an order in {rejected.key} was rejected: {rejected.reason}")
         yield Text(f"{name} {_time(rejected.observed_at)} {text}", style="yellow")
 

@@ -77,8 +77,8 @@ def test_summarizes_a_day_of_events() -> None:
     assert (shown["equity"], shown["cash"], shown["positions"]) == ("1002", "1000", {"ETH": "-1"})
     assert shown["breakers"] == {f"flash_move {BTC}": T0}
     assert [each["id"] for each in shown["orders"]] == ["o2"]
-    assert view.alert is not None
-    assert view.alert.id == "a2"
+    assert view.last_alert is not None
+    assert view.last_alert.id == "a2"
 
 
 @pytest.mark.parametrize("seed", range(20))

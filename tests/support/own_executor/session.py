@@ -65,7 +65,9 @@ BUGS = {
     "refused-fills-halt-nothing": Bug(
         "sequencer", 0, "streams.workers.sequencer.refused_fills", "if topic not in (FILLS, PAPER_FILLS) or", "if 1 or"
     ),
-    "kill-forgets-refused-fills": Bug("desk", 0, "streams.ops.commands", "doubts=tuple(view.doubts)", "doubts=()"),
+    "kill-forgets-refused-fills": Bug(
+        "desk", 0, "streams.ops.commands", "unbooked_positions=tuple(view.doubts)", "unbooked_positions=()"
+    ),
 }
 
 
@@ -152,7 +154,7 @@ class Session:
 
     def _outcome(self, kill):
         self._log.overview.apply(self._host.processed())
-        return wait_for_effect(self._log, kill, self._host.seq, until=0)
+        return wait_for_effect(self._log, kill, self._host.seq, deadline_s=0)
 
     @property
     def fills(self):

@@ -156,7 +156,7 @@ def kill_and_fill_the_exit(rig: Rig) -> CommandOutcome:
         if stop.id in view_of(rig).projection.orders:
             answer(rig, OrderCanceled, stop)
     rig.trade(2, 1000.0)
-    return wait_for_effect(rig.log, rig.events(KillSwitchPulled)[0], 1, until=0)
+    return wait_for_effect(rig.log, rig.events(KillSwitchPulled)[0], 1, deadline_s=0)
 
 
 def test_a_kill_names_what_a_refused_fill_has_left_at_the_venue_until_the_book_is_resumed() -> None:

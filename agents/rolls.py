@@ -14,16 +14,18 @@ from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 
 def advance_roll(desk: Desk, future: InstrumentState) -> None:
     """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
-    successor = desk.instruments.get(future.spec.roll_to)
     # A roll is under way only while the old contract is expiring and the next one still waits for it.
+    successor = desk.instruments.get(future.spec.roll_to)
     if not (successor and EXPIRING in future.restrictions and NOT_CURRENT in successor.restrictions):
         return
-    if timetable.has_left_contract(desk, future):
-        conversions.finish_roll(desk, future, successor)
-        timetable.apply_timetable(desk, successor)
-        agenda.mark_dirty(desk, successor)
-    else:
+    if not timetable.has_left_contract(future, desk.now):
         conversions.begin_roll(future)
+        return
+
+    # The next contract gets the goal, loses its restriction, and is decided in this same moment.
+    conversions.finish_roll(desk, future, successor)
+    timetable.apply_timetable(desk, successor)
+    agenda.mark_dirty(desk, successor)
 
 
 def advance_roll_into(desk: Desk, successor: InstrumentState) -> None:

@@ -1,6 +1,6 @@
 """Remembers why the book may not know its position, so that a kill never reports "all closed" over an unbooked fill.
 
-A doubt lasts until its fill is booked after all, or until an operator resumes the book.
+Such a reason is a *doubt*. It lasts until its fill is booked after all, or until an operator resumes the book.
 """
 
 from decimal import Decimal
@@ -17,37 +17,42 @@ MAX_DOUBTS = 100
 """Any more are kept as one doubt about the whole book, so that a broken executor cannot fill the snapshot."""
 
 
-def halt_for_unbooked(desk: Desk, event: Booking, problem: str) -> None:
-    """Halt the book because a fill or a payment is kept out of its accounts."""
-    board.halt(desk, event.key, f"{event.id} was not booked, because {problem}")
-    if not isinstance(event, FundingPaid):
-        _remember(desk, f"{event.id}/{checksum_of(event)}", PositionDoubt(event.key, _change_of(event)))
-
-
-def record_difference(desk: Desk, event: DifferenceFound) -> None:
-    """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
-    if event.halts and event.about in ("position", "trades", "forgery"):
-        _remember(desk, event.id, PositionDoubt(event.key, event.unbooked, event.cause))
-
-
-def settle(desk: Desk, event: Booking) -> None:
-    """Drop the doubts about a refused fill that its executor has corrected and sent again."""
-    if isinstance(event, FundingPaid):
+def halt_for_unbooked(desk: Desk, booking: Booking, problem: str) -> None:
+    """Halt the book because a fill or a payment is kept out of its accounts, and doubt its position."""
+    board.halt(desk, booking.key, f"{booking.id} was not booked, because {problem}")
+    if isinstance(booking, FundingPaid):  # it changes only the cash
         return
-    doubts = desk.breakers.position_doubts
-    for name, doubt in list(doubts.items()):
-        if doubt.fill_id == event.id and doubt.quantity in (None, _change_of(event)):
-            del doubts[name]
+
+    # The id follows from the content, so that a fill which is sent again counts once.
+    doubt_id = f"{booking.id}/{checksum_of(booking)}"
+    _add_doubt(desk, doubt_id, PositionDoubt(booking.key, _position_change(booking)))
 
 
-def _remember(desk: Desk, name: str, doubt: PositionDoubt) -> None:
-    """Keep a doubt under a name that follows from its content, so that a fill which is sent again counts once."""
+def record_difference(desk: Desk, difference: DifferenceFound) -> None:
+    """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
+    if difference.halts and difference.about in ("position", "trades", "forgery"):
+        _add_doubt(desk, difference.id, PositionDoubt(difference.key, difference.unbooked, difference.cause))
+
+
+def resolve(doubts: dict[str, PositionDoubt], booking: Booking) -> None:
+    """Remove the doubts about a refused fill, now that its executor has corrected it and sent it again."""
+    if isinstance(booking, FundingPaid):
+        return
+    for doubt_id, doubt in list(doubts.items()):
+        # If the missing quantity is known, only a correction of exactly that quantity accounts for it.
+        if doubt.fill_id == booking.id and doubt.quantity in (None, _position_change(booking)):
+            del doubts[doubt_id]
+
+
+def _add_doubt(desk: Desk, doubt_id: str, doubt: PositionDoubt) -> None:
+    """Store a reason why the book's position may be wrong. Beyond `MAX_DOUBTS`, doubt the whole book instead."""
     doubts = desk.breakers.position_doubts
-    if name in doubts or len(doubts) < MAX_DOUBTS:
-        doubts[name] = doubt
+    if doubt_id in doubts or len(doubts) < MAX_DOUBTS:
+        doubts[doubt_id] = doubt
     else:
         doubts[""] = PositionDoubt(desk.book.name)
 
 
-def _change_of(event: OrderFilled | PositionAdjusted) -> Decimal:
-    return SIGN[event.side] * event.quantity if isinstance(event, OrderFilled) else event.quantity
+def _position_change(booking: OrderFilled | PositionAdjusted) -> Decimal:
+    """Return the signed quantity by which a fill or an adjustment changes the position."""
+    return SIGN[booking.side] * booking.quantity if isinstance(booking, OrderFilled) else booking.quantity

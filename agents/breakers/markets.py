@@ -1,93 +1,141 @@
-"""The breakers on an instrument's market: flash moves, fast moves, wide spreads and gaps in its data."""
+"""The breakers on an instrument's market: flash moves, fast moves, wide spreads, slippage and gaps in its data.
+
+A flash move is one from a close to the next. A fast move is any fall or rise within a rolling window.
+"""
 
 import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents import agenda
 from quorum.agents.breakers import board
-from quorum.agents.breakers.windows import SLOTS, add_to_window, fall_pct, window_max
+from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, window_max
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
+from quorum.agents.state.orders import Order
 from quorum.market.frame import BAR, QUOTE, Floats, Ints, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.events.execution import OrderFilled
 
 
 def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before: float) -> None:
     """Check a bar, trade or quote against the breakers on price moves and spreads.
 
-    `close_before` is the prior close.
+    `close_before` is the instrument's last close before this row.
     """
     kind, _, _, _, _, values, _ = row
     settings = desk.book.breakers
     market = instrument.market
 
+    # A flash move is the change from one close to the next, in percent.
     if settings.flash_move_pct and close_before and market.close != close_before:
         board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument)
+
+    # The spread counts in basis points.
     if kind == QUOTE and market.price:
         bid, ask, _, _, _, _ = values
         board.measure(desk, "spread", 10_000.0 * (ask - bid) / abs(market.price), instrument)
+
     if settings.max_move_pct:
-        board.measure(desk, "fast_move", _move_pct(desk, instrument, row), instrument)
+        move_pct = _record_move(instrument, row, _slot_ns(settings))
+        board.measure(desk, "fast_move", move_pct, instrument)
 
 
-def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
-    """Add a row to the window, and return the largest fall or rise that ends in it.
+def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill: OrderFilled) -> None:
+    """Check a fill against the slippage breaker. A price that is better than expected never trips it."""
+    expected = order.expected_price()
+    if expected:
+        slippage_bps = 10_000.0 * order.params.side * (float(fill.price) - expected) / abs(expected)
+        board.measure(desk, "slippage", slippage_bps, instrument)
 
-    A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
+
+def measure_data_gap(desk: Desk, instrument: InstrumentState, limit_s: int) -> None:
+    """Check how long an instrument has had no data in the current session, and set a timer for the next check."""
+    now = desk.now
+    too_long_ns = (limit_s + 1) * NS_PER_S  # the first whole second above the limit
+
+    # An instrument that the book no longer trades, or does not trade yet, needs data only while it has a position.
+    is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
+    needs_data = not is_idle or instrument.position.quantity
+    silent_since = (instrument.market.seen_at or now) if needs_data else now
+
+    # A closed market sends nothing, so the gap counts again from each open.
+    calendar = instrument.entry_hours or instrument.calendar
+    while calendar and now - silent_since >= too_long_ns and calendar.closes_at(silent_since) <= now:
+        silent_since = calendar.next_open(silent_since)
+
+    # After a breach, the next check is one more limit from now.
+    if now - silent_since >= too_long_ns:
+        board.measure(desk, "data_gap", (now - silent_since) // NS_PER_S, instrument)
+        silent_since = now
+    agenda.set_timer(desk, silent_since + too_long_ns, instrument)
+
+
+# Fast moves
+
+
+def _slot_ns(settings: BreakerSettings) -> int:
+    """Return the length of one time slot of the window in which fast moves are measured."""
+    return settings.move_window_min * NS_PER_MIN // SLOTS
+
+
+def _record_move(instrument: InstrumentState, row: Row, slot_ns: int) -> float:
+    """Add a bar or a tick to the rolling highs and lows, and return the largest fall or rise that ends in it, in %.
+
+    The rolling window counts time in slots of `slot_ns`.
     """
     kind, _, _, occurred_at, observed_at, values, _ = row
-    first, high, low, close = values[:4] if kind == BAR else [instrument.market.price] * 4
-    slot_ns = _slot_ns(desk)
+    open_price, high, low, close = values[:4] if kind == BAR else [instrument.market.price] * 4
     ended_at = min(occurred_at, observed_at)
     slot = ended_at // slot_ns
 
-    # The window keeps only maxima, so its lows are negated.
+    # A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
+    # So a fall may start at this bar's high, but a rise only at its open.
     top = max(window_max(instrument.recent_highs, slot), high)
-    bottom = min(-window_max(instrument.negated_lows, slot), first)
+    bottom = min(-window_max(instrument.negated_lows, slot), open_price)
 
     # A bar's high and low count from its start, and its close from its end.
     if kind == BAR:
-        length_ns = int(values[5])
-        first_slot = (ended_at - length_ns) // slot_ns
-        add_to_window(instrument.recent_highs, first_slot, high)
-        add_to_window(instrument.negated_lows, first_slot, -low)
+        _, _, _, _, _, length_ns = values
+        start_slot = (ended_at - int(length_ns)) // slot_ns
+        add_to_window(instrument.recent_highs, start_slot, high)
+        add_to_window(instrument.negated_lows, start_slot, -low)
     add_to_window(instrument.recent_highs, slot, close)
     add_to_window(instrument.negated_lows, slot, -close)
 
     fall = fall_pct(low, top)
     rise = -fall_pct(high, bottom)
-    rebound = -fall_pct(close, low)
+    rebound = -fall_pct(close, low)  # the close surely came after the low
     return max(fall, rise, rebound)
 
 
-def may_be_fast(instrument: InstrumentState, prices: Floats, most_pct: float) -> NDArray[np.bool_]:
-    """Return for each of an instrument's next ticks whether it may end a move of more than `most_pct`.
+def may_be_fast(instrument: InstrumentState, prices: Floats, max_move_pct: float) -> NDArray[np.bool_]:
+    """Return for each of an instrument's next prices whether it may end a fall or rise of more than `max_move_pct`.
 
-    No price leaves the window here, so a move may be overstated, but is never missed.
+    No price leaves the rolling window here, so a move may be overstated, but is never missed.
     """
     tops = np.maximum.accumulate(prices)
     bottoms = np.minimum.accumulate(prices)
     if instrument.recent_highs:
-        tops = np.maximum(tops, instrument.recent_highs[0][1])  # a window's first value is its highest
-        bottoms = np.minimum(bottoms, -instrument.negated_lows[0][1])
-    most = 0.999 * most_pct / 100  # with a margin for rounding
-    return (tops - prices >= most * tops) | (prices - bottoms >= most * bottoms)
+        tops = np.maximum(tops, instrument.recent_highs[0][VALUE])  # a window's first value is its highest
+        bottoms = np.minimum(bottoms, -instrument.negated_lows[0][VALUE])
+
+    threshold = 0.999 * max_move_pct / 100  # with a margin for rounding
+    return (tops - prices >= threshold * tops) | (prices - bottoms >= threshold * bottoms)
 
 
 def record_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
-    """Add many ticks to the window as `_move_pct` would, one slot at a time. None of them may be a fast move."""
-    slots = times // _slot_ns(desk)
-    # These are the indices at which a new slot begins. Only each slot's extreme is kept.
-    firsts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
-    for peaks, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):
-        for slot, peak in zip(slots[firsts].tolist(), np.maximum.reduceat(values, firsts).tolist(), strict=True):
-            window_max(peaks, slot)  # drops what has left the window
-            add_to_window(peaks, slot, peak)
+    """Add many ticks to the rolling highs and lows of the fast-move breaker. None of them may be a fast move."""
+    # A window keeps only the extreme of each time slot, so the ticks are grouped by slot.
+    slots = times // _slot_ns(desk.book.breakers)
+    group_starts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
 
-
-def _slot_ns(desk: Desk) -> int:
-    return desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    for window, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):
+        extremes = np.maximum.reduceat(values, group_starts)
+        for slot, extreme in zip(slots[group_starts].tolist(), extremes.tolist(), strict=True):
+            window_max(window, slot)  # drops what has left the window
+            add_to_window(window, slot, extreme)
 
 
 def forget_moves(instrument: InstrumentState) -> None:
@@ -98,29 +146,5 @@ def forget_moves(instrument: InstrumentState) -> None:
 
 def adjust_moves(instrument: InstrumentState, factor: float) -> None:
     """Adjust the fast-move breaker's recent prices for a split or a dividend, so that it does not see a crash."""
-    for peaks in instrument.recent_highs, instrument.negated_lows:
-        peaks[:] = [(slot, price * factor) for slot, price in peaks]
-
-
-def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> None:
-    """Check how long an instrument has had no data in the current session, and set a timer for when that exceeds the
-    limit.
-    """
-    now = desk.now
-    too_long_ns = (limit_s + 1) * NS_PER_S
-
-    # An instrument that the book no longer trades, or does not trade yet, needs data only while it is held.
-    is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
-    needs_data = not is_idle or instrument.position.quantity
-    since = (instrument.market.seen_at or now) if needs_data else now
-
-    # The silence counts again from each open.
-    calendar = instrument.entry_hours or instrument.calendar
-    while calendar and now - since >= too_long_ns and calendar.closes_at(since) <= now:
-        since = calendar.next_open(since)
-
-    # After a breach, the next look is one more limit from now.
-    if now - since >= too_long_ns:
-        board.measure(desk, "data_gap", (now - since) // NS_PER_S, instrument)
-        since = now
-    agenda.set_timer(desk, since + too_long_ns, instrument)
+    for window in instrument.recent_highs, instrument.negated_lows:
+        window[:] = [(slot, price * factor) for slot, price in window]

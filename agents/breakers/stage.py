@@ -10,7 +10,7 @@ A breaker is measured in the function that learns its value. `board` then compar
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.breakers import board, doubts, faults, losses, markets, strategy, timetable, venue, voters
+from quorum.agents.breakers import board, doubts, faults, losses, markets, strategy, timetable, voters
 from quorum.agents.breakers.losses import before_time_passes
 from quorum.agents.breakers.strategy import is_answer_awaited, on_silent_strategy
 from quorum.agents.desk import Desk
@@ -66,51 +66,53 @@ def on_market_data(
     desk: Desk,
     instrument: InstrumentState,
     row: Row,
-    closed: Sequence[Candle],
+    closed_bars: Sequence[Candle],
     price_before: float,
     close_before: float,
 ) -> None:
     """Measure the loss and the price move that a market event brings, and expect the strategy's answer to a new bar."""
     if desk.watches_losses:
-        losses.follow_price(desk, instrument, price_before)
+        losses.apply_price(desk, instrument, price_before)
     if desk.watches_prices:
         markets.measure_row(desk, instrument, row, close_before)
-    if desk.awaits_answers and closed:
+    if desk.awaits_answers and closed_bars:
         strategy.expect_answer(desk, instrument)
 
 
 def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of event
-    """Measure whatever an event says about the strategy, the models or the venue."""
+    """Pass an event to the breaker that it concerns: one on the strategy, on the models or on the venue."""
     instrument = desk.instruments.get(event.key)
     match event:
+        # The strategy and the user's risk file
         case TargetsStated():
-            strategy.note_answer(desk)
+            strategy.record_answer(desk)
         case StrategyFailed():
-            strategy.record_failure(desk, event)
+            strategy.on_failure(desk, event)
         case StrategyWarned():
             desk.alert("warning", event.text)
         case HaltRequested():
-            strategy.record_halt(desk, event)
+            strategy.on_halt_request(desk, event)
         case BacklogFound():
-            strategy.catch_up(desk, event)
+            strategy.on_backlog(desk, event)
 
+        # The models
         case VerdictGiven() | VerdictFailed() if desk.has_voters:
             voters.count_verdict(desk, event)
         case ConsensusReached() | ConsensusFailed():
             voters.count_vote(desk, event)
 
-        # An order that has already ended should get no acceptance. Any other acceptance counts as a success.
+        # The venue. An order that has already ended should get no acceptance; any other acceptance is a success.
         case OrderAccepted() if instrument and event.order in instrument.orders.ended:
-            ended, _ = instrument.orders.ended[event.order]
-            if not ended.has_filled:  # a venue may send its acceptance after a fill
+            ended_order, _ = instrument.orders.ended[event.order]
+            if not ended_order.has_filled:  # a venue may send its acceptance after a fill
                 faults.report_stray_answer(desk, event, event.order)
         case OrderAccepted() if instrument:
             board.count_rate(desk, "rejected_orders", is_bad=False)
         case DifferenceFound():
-            faults.record_difference(desk, event)
+            faults.report_difference(desk, event)
             doubts.record_difference(desk, event)
         case OtherHoldingChanged() if instrument:
-            faults.record_owners_trade(desk, instrument, event)
+            faults.report_owners_trade(desk, instrument, event)
         case CorporateActionApplied() if instrument:
             markets.adjust_moves(instrument, event.factor)
             if event.action == "delisting":
@@ -121,8 +123,11 @@ def on_timer(desk: Desk) -> None:
     """Trip the book-wide breakers whose limits were exceeded in this moment, and reset those whose time is up."""
     if desk.breakers.breaches:
         board.trip_breached(desk)
+
+    # This starts a new day's loss from zero. It precedes the resets, or yesterday's loss would trip its breaker again.
     if desk.watches_losses:
-        losses.check_equity(desk)  # before the resets, or yesterday's loss would trip its breaker again
+        losses.check_equity(desk)
+
     if desk.breakers.restrictions:
         board.reset_expired(desk)
         if desk.watches_losses:
@@ -130,13 +135,14 @@ def on_timer(desk: Desk) -> None:
 
 
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
-    """Update the restrictions on one instrument: those of its calendar and expiry, and its own circuit breakers."""
+    """Update the restrictions on one instrument: those of its calendar and expiry, and its circuit breakers."""
     if instrument.has_timetable:
         timetable.apply_timetable(desk, instrument)
     if instrument.suspect_fills:
-        faults.check_doubted_fills(desk, instrument)
-    if limit_s := desk.book.breakers.max_data_gap_s:
-        markets.measure_silence(desk, instrument, limit_s)
+        faults.check_suspect_fills(desk, instrument)
+    max_gap_s = desk.book.breakers.max_data_gap_s
+    if max_gap_s:
+        markets.measure_data_gap(desk, instrument, max_gap_s)
 
     if instrument.breaches:
         board.trip_breached(desk, instrument)
@@ -147,51 +153,56 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
 # Fills and other reports of the venue
 
 
-def allows_booking(desk: Desk, event: Booking) -> bool:
+def allows_booking(desk: Desk, booking: Booking) -> bool:
     """Return whether a fill or a payment belongs in the accounts. If it does not, halt the book and say why."""
-    instrument = desk.instruments.get(event.key)
-    problem = faults.unbookable(desk, instrument, event) if instrument else "the book does not trade that"
+    instrument = desk.instruments.get(booking.key)
+    problem = faults.why_unbookable(desk, instrument, booking) if instrument else "the book does not trade that"
     if problem:
-        doubts.halt_for_unbooked(desk, event, problem)
-    elif desk.breakers.position_doubts:
-        doubts.settle(desk, event)
-    return not problem
+        doubts.halt_for_unbooked(desk, booking, problem)
+        return False
+
+    # This may be the correction of a fill that was refused earlier.
+    if desk.breakers.position_doubts:
+        doubts.resolve(desk.breakers.position_doubts, booking)
+    return True
 
 
-def on_repeat(desk: Desk, event: Booking) -> None:
+def on_repeat(desk: Desk, booking: Booking) -> None:
     """Halt the book if a fill or a payment that is ignored as a repeat differs from the first with its id."""
-    first = desk.accounts.checksums.get(event.id)
-    if first is not None and first != checksum_of(event):
-        doubts.halt_for_unbooked(desk, event, "its id is that of another event taken before")
+    first_checksum = desk.accounts.checksums.get(booking.id)
+    if first_checksum is not None and first_checksum != checksum_of(booking):
+        doubts.halt_for_unbooked(desk, booking, "its id is that of another event taken before")
 
 
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
     """Compare a fill with its order and with the market, before it is booked. `order` is None if it is unknown."""
-    if problem := faults.wrong_fill(instrument, fill, order):
+    problem = faults.why_unexpected(instrument, fill, order)
+    if problem:
         board.halt(desk, instrument.name, problem)
     elif desk.is_live and fill.occurred_at < instrument.market.actions.get("split", 0):
+        # The position has already been converted to new shares, so this quantity is in the wrong unit.
         board.halt(desk, instrument.name, "a fill in old shares was reported after its split; compare the position")
     elif order:
-        faults.doubt_price(instrument, fill, order)
+        faults.flag_suspect_price(instrument, fill, order)
         if desk.book.breakers.max_slippage_bps:
-            venue.measure_slippage(desk, instrument, order, fill)
+            markets.measure_slippage(desk, instrument, order, fill)
 
     if fill.order in instrument.orders.ended:
         text = f"{instrument.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
         desk.alert("critical", text, instrument.name, "invariant")
 
 
-def on_position(desk: Desk, instrument: InstrumentState, booked: Booking, before: Decimal) -> None:
-    """Show a booked fill to the loss breakers, or halt the book if an adjustment has opened or reversed a position.
-
-    `before` is the position's earlier quantity.
-    """
-    after = instrument.position.quantity
-    if isinstance(booked, OrderFilled):
+def on_position(desk: Desk, instrument: InstrumentState, booking: Booking, position_before: Decimal) -> None:
+    """Tell the breakers that a fill or an adjustment has been booked, and has changed the position."""
+    if isinstance(booking, OrderFilled):
         if desk.watches_losses:
-            losses.follow_fill(instrument, booked)
-    elif after and after * before <= ZERO:
-        board.halt(desk, instrument.name, f"an adjustment has turned a position of {before} into {after}")
+            losses.value_at_fill_price(instrument, booking)
+        return
+
+    # An adjustment, such as a fee in the traded coin, must not open or reverse a position.
+    position = instrument.position.quantity
+    if position and position * position_before <= ZERO:
+        board.halt(desk, instrument.name, f"an adjustment has turned a position of {position_before} into {position}")
 
 
 def on_round_trip(desk: Desk, pnl: Decimal) -> None:
@@ -205,24 +216,24 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
         faults.report_stray_answer(desk, event, event.order)
         return
 
-    # A post-only order is expected to be refused whenever it would trade at once.
+    # A post-only order is expected to be rejected whenever it would trade at once.
     is_rejection = isinstance(event, OrderRejected) and event.reason != NOT_RESTING and not order.is_post_only
-    # The rejection of an exit or a stop that had nothing left to close is no fault.
+    # The rejection of an exit or a stop that had nothing left to close is no fault either.
     if is_rejection and is_needed(instrument, order):
         board.count_rate(desk, "rejected_orders", is_bad=True)
-    if instrument.orders.backoffs:
-        faults.report_refusal(desk, instrument, order, is_rejection=is_rejection)
+    if instrument.orders.backoffs:  # some kind of order has failed lately
+        faults.report_failed_order(desk, instrument, order, is_rejection=is_rejection)
 
-    reason = event.reason if isinstance(event, OrderCanceled) else ""
+    cancel_reason = event.reason if isinstance(event, OrderCanceled) else ""
     if order.params.role == "entry":
-        text = faults.missed_entry(desk, instrument, order, reason, has_expired=isinstance(event, OrderExpired))
+        has_expired = isinstance(event, OrderExpired)
+        text = faults.why_entry_missed(desk, instrument, order, cancel_reason, has_expired=has_expired)
         if text:
             desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 
-    # A stop that was too small for the venue has triggered, and an exit takes its place.
-    problem = faults.lost_stop(instrument, order)
-    if problem and reason != TOO_SMALL_ALONE:
-        board.halt(desk, instrument.name, problem)
+    # A stop that was too small for the venue is not lost. It has triggered, and an exit replaces it.
+    if faults.has_lost_stop(instrument.orders, order) and cancel_reason != TOO_SMALL_ALONE:
+        board.halt(desk, instrument.name, "the venue keeps no stop for the position")
 
 
 def on_split(desk: Desk, instrument: InstrumentState, split: CorporateActionTaken) -> None:
@@ -233,26 +244,30 @@ def on_split(desk: Desk, instrument: InstrumentState, split: CorporateActionTake
 
 def check_accounts(desk: Desk) -> None:
     """Halt the book if its cash and positions do not add up to its fills."""
-    if "invariant" in desk.breakers.restrictions:
+    if "invariant" in desk.breakers.restrictions:  # it is halted already, and each check would alert again
         return
-    if problem := faults.unbalanced(desk):
+    problem = faults.why_unbalanced(desk)
+    if problem:
         board.halt(desk, desk.book.name, problem)
 
 
 # New settings
 
 
-def on_settings(desk: Desk, old: Book) -> None:
+def on_settings(desk: Desk, old_book: Book) -> None:
     """Forget the counts of breakers that are now off, and move the baselines of losses. An open breaker stays open."""
     state = desk.breakers
     settings = desk.book.breakers
-    state.recent_outcomes = {name: each for name, each in state.recent_outcomes.items() if settings.limit(name)}
-    state.streaks = {name: each for name, each in state.streaks.items() if settings.limit(name)}
-    losses.adapt(desk, old)
+    state.recent_outcomes = {name: outcomes for name, outcomes in state.recent_outcomes.items() if settings.limit(name)}
+    state.streaks = {name: length for name, length in state.streaks.items() if settings.limit(name)}
+    losses.adapt_baselines(desk, old_book)
 
 
-def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
     """Lift the restrictions of an instrument's old timetable, and restart its window of fast moves if that changes."""
-    timetable.adapt(desk, instrument)
-    if not old.breakers.max_move_pct or old.breakers.move_window_min != desk.book.breakers.move_window_min:
+    timetable.lift_old_timetable(instrument, has_predecessor=instrument.name in desk.predecessors)
+
+    # The stored highs and lows are stale if the breaker was off, and in the wrong time slots if its window differs.
+    old_settings = old_book.breakers
+    if not old_settings.max_move_pct or old_settings.move_window_min != desk.book.breakers.move_window_min:
         markets.forget_moves(instrument)

@@ -1,7 +1,10 @@
-"""Blocks entries while the book's own code fails, is silent, or asks for a halt. Positions keep their stops."""
+"""Blocks entries while the user's code fails, is silent, or asks for a halt. Positions keep their stops.
+
+A live strategy answers every bar with targets. Until it has, the instrument's goal is not up to date.
+"""
 
 from bisect import bisect_right
-from operator import itemgetter
+from operator import attrgetter
 
 from quorum.agents import agenda
 from quorum.agents.breakers import board
@@ -14,118 +17,126 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.targets import HaltRequested, StrategyFailed
 
-SILENT = "silent_strategy"
+SILENT_BREAKER = "silent_strategy"
+FAILED_BREAKER = "rule"
 ANSWER_WITHIN_NS = 60 * NS_PER_S
-"""Time that a live strategy has for a bar, and a risk file for an entry."""
+"""A live strategy has this long to answer a bar, and a risk file to answer about an entry."""
 
 
 def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
-    """Start the timeout within which a live strategy must respond to a bar that has just closed."""
+    """Record that a live strategy must answer a bar that has just closed, and start the timeout unless one runs."""
     answers = desk.awaited_answers
     answers.bar_seq = desk.seq
-    awaited = answers.unanswered.setdefault(instrument.name, AwaitedBars(desk.now))
+    unanswered = answers.unanswered.setdefault(instrument.name, AwaitedBars(desk.now))
 
-    # A feed that catches up can send thousands of bars before the first answer, so only the oldest are looked at.
-    while awaited.bars and not _is_fresh(desk, closed_at=awaited.bars[0][1]):
-        del awaited.bars[0]
-    awaited.bars.append(ClosedBar(desk.seq, desk.now))
-    awaited.has_fresh_answer = False
+    # Bars whose answer would be too old to trade are dropped from the front. The list is never scanned, because a feed
+    # that catches up can send thousands of bars before the first answer.
+    while unanswered.bars and not _is_fresh(desk, unanswered.bars[0].closed_at):
+        del unanswered.bars[0]
+    unanswered.bars.append(ClosedBar(desk.seq, desk.now))
+    unanswered.has_fresh_answer = False
 
-    # A strategy that has already timed out or failed gets no new timeout.
-    if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT, "rule"}:
+    # A strategy that has already timed out or failed gets no new timeout. The backlog of an outage delays the start.
+    if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT_BREAKER, FAILED_BREAKER}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         agenda.decide_by(desk, answers.overdue_at)
 
 
-def note_answer(desk: Desk) -> None:
-    """Clear the timeout of each instrument for whose newest bar the strategy has now responded.
-
-    A strategy that lags a little never answers the newest bar. Its answer to a recent one is followed instead.
-    """
+def record_answer(desk: Desk) -> None:
+    """Stop waiting for the bars that the strategy's newest targets have answered, and move its timeout."""
     answers = desk.awaited_answers
-    # The answer covers the journal up to this record. Each awaited bar is a pair of its record and its time.
     answered_seq = desk.target_watermarks.answered_seq
-    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > answered_seq}
 
-    # After an answer to a recent bar, the wait counts from the oldest bar that is still unanswered.
-    for awaited in answers.unanswered.values():
-        answered = bisect_right(awaited.bars, answered_seq, key=itemgetter(0))
-        if answered and _is_fresh(desk, closed_at=awaited.bars[answered - 1][1]):
-            del awaited.bars[:answered]
-            _, awaited.waiting_since = awaited.bars[0]
-            awaited.has_fresh_answer = True
+    # An instrument whose newest bar is answered waits no longer.
+    answers.unanswered = {
+        name: unanswered for name, unanswered in answers.unanswered.items() if unanswered.bars[-1].seq > answered_seq
+    }
 
-    # An answer can only postpone the timeout. It lifts the block for silence if no bar is overdue any more.
-    overdue_at = min((each.waiting_since + ANSWER_WITHIN_NS for each in answers.unanswered.values()), default=NEVER)
+    # A strategy that lags a little never answers the newest bar. So its answer to a recent one is traded, and the wait
+    # then counts from the oldest bar that is still unanswered.
+    for unanswered in answers.unanswered.values():
+        answered_count = bisect_right(unanswered.bars, answered_seq, key=attrgetter("seq"))
+        if answered_count and _is_fresh(desk, unanswered.bars[answered_count - 1].closed_at):
+            del unanswered.bars[:answered_count]
+            unanswered.waiting_since = unanswered.bars[0].closed_at
+            unanswered.has_fresh_answer = True
+
+    # An answer can only postpone the timeout.
+    deadlines = (unanswered.waiting_since + ANSWER_WITHIN_NS for unanswered in answers.unanswered.values())
+    overdue_at = min(deadlines, default=NEVER)
     answers.overdue_at = max(answers.overdue_at, overdue_at)
-    if SILENT in desk.breakers.restrictions and overdue_at > desk.now:
+
+    # A strategy that had timed out may enter again once no bar is overdue.
+    if SILENT_BREAKER in desk.breakers.restrictions and overdue_at > desk.now:
         answers.overdue_at = overdue_at
-        board.reset(desk, SILENT, None, "answered")
+        board.reset(desk, SILENT_BREAKER, None, "answered")
         desk.alert("info", "the strategy answers again")
 
 
 def _is_fresh(desk: Desk, closed_at: int) -> bool:
     """Return whether the answer to a bar that came at this time may still be traded, although a newer bar has come."""
-    longest_ns = max(desk.limits.max_order_delay_s, LATE_BARS * desk.bar_s) * NS_PER_S
-    return closed_at >= desk.breakers.catching_up_until and desk.now - closed_at < min(longest_ns, ANSWER_WITHIN_NS)
+    max_age_ns = max(desk.limits.max_order_delay_s, LATE_BARS * desk.bar_s) * NS_PER_S
+    is_from_backlog = closed_at < desk.breakers.catching_up_until
+    return not is_from_backlog and desk.now - closed_at < min(max_age_ns, ANSWER_WITHIN_NS)
 
 
 def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether trading in an instrument waits for the strategy's response to a bar.
-
-    Only a portfolio also waits for responses to other instruments' bars. A rule must not: with many instruments, some
-    bar is nearly always unanswered.
-    """
+    """Return whether trading in an instrument waits for the strategy's answer to a bar."""
     answers = desk.awaited_answers
-    if answers.overdue_at == NEVER:
+    if answers.overdue_at == NEVER:  # all is answered, or the strategy has timed out or failed
         return False
+
+    # A portfolio's weights depend on each other, so it waits for the answers to all instruments' bars.
     if desk.book.has_portfolio:
-        return not all(each.has_fresh_answer for each in answers.unanswered.values())
-    awaited = answers.unanswered.get(instrument.primary.name)
-    return awaited is not None and not awaited.has_fresh_answer
+        return not all(unanswered.has_fresh_answer for unanswered in answers.unanswered.values())
+
+    # A rule must not do that: with many instruments, some bar is nearly always unanswered.
+    unanswered = answers.unanswered.get(instrument.primary.name)
+    return unanswered is not None and not unanswered.has_fresh_answer
 
 
 def on_silent_strategy(desk: Desk) -> None:
-    """Alert that the strategy has timed out, and block entries until it responds. Exits that it requested continue."""
+    """Alert that the strategy has timed out, and block entries until it answers. Exits that it requested continue."""
     desk.awaited_answers.overdue_at = NEVER
     text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
     desk.alert("critical", f"the strategy has not answered the last bar. {text}", kind="breaker")
-    board.block_entries(desk, SILENT, "the strategy has not answered the last bar; check the log of its process")
+    reason = "the strategy has not answered the last bar; check the log of its process"
+    board.block_entries(desk, SILENT_BREAKER, reason)
 
 
-def record_failure(desk: Desk, event: StrategyFailed) -> None:
+def on_failure(desk: Desk, failure: StrategyFailed) -> None:
     """Alert that the user's strategy has failed, and block entries until an operator resumes the book."""
-    desk.awaited_answers.overdue_at = NEVER
+    desk.awaited_answers.overdue_at = NEVER  # no answer will come
     text = (
-        f"{event.file}: {event.error}. Open positions keep their stops, but the rule no longer closes them;"
+        f"{failure.file}: {failure.error}. Open positions keep their stops, but the rule no longer closes them;"
         " apply a corrected file and resume the book, or kill it"
     )
     desk.alert("critical", text, kind="rule")
-    board.block_entries(desk, "rule")
+    board.block_entries(desk, FAILED_BREAKER)
 
 
-def record_halt(desk: Desk, event: HaltRequested) -> None:
-    """Block entries because a breaker in the user's risk file asks for it or has failed.
-
-    Of several halts, the longest applies.
-    """
-    if event.is_failure:
+def on_halt_request(desk: Desk, request: HaltRequested) -> None:
+    """Block entries because a breaker in the user's risk file asks for it or has failed. The longest halt applies."""
+    if request.is_failure:
         text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
-        desk.alert("critical", f"{event.reason}. {text}", kind="rule")
+        desk.alert("critical", f"{request.reason}. {text}", kind="rule")
 
-    until = event.until or NEVER
+    until = request.until or NEVER
     if until > desk.now:
-        board.block_entries(desk, "custom_failed" if event.is_failure else "custom", event.reason, until)
+        board.block_entries(desk, "custom_failed" if request.is_failure else "custom", request.reason, until)
 
 
-def catch_up(desk: Desk, backlog: BacklogFound) -> None:
-    """Stop acting on the strategy's targets until the backlog from an outage is processed. Open orders stay."""
+def on_backlog(desk: Desk, backlog: BacklogFound) -> None:
+    """Stop acting on the strategy's targets until the backlog from an outage is processed. Working orders stay."""
+    # A book that is already catching up does not alert again.
     if desk.breakers.catching_up_until <= desk.now < backlog.until:
-        seconds = (backlog.until - desk.now) / NS_PER_S
-        desk.alert("info", f"the book has a backlog of {seconds:,.0f} s, and opens nothing until it has caught up")
+        backlog_s = (backlog.until - desk.now) / NS_PER_S
+        desk.alert("info", f"the book has a backlog of {backlog_s:,.0f} s, and opens nothing until it has caught up")
 
     until = max(desk.breakers.catching_up_until, backlog.until)
     desk.breakers.catching_up_until = until
+
+    # The strategy has the same backlog, so its timeout runs from the end of that.
     desk.awaited_answers.overdue_at = max(desk.awaited_answers.overdue_at, until + ANSWER_WITHIN_NS)
 
 
@@ -138,5 +149,5 @@ def restart_timeout(desk: Desk) -> None:
 def forget_strategy(desk: Desk) -> None:
     """Stop waiting for the answers of a strategy that was replaced, and lift the halt for its silence."""
     desk.awaited_answers = AwaitedAnswers()
-    if SILENT in desk.breakers.restrictions:
-        board.reset(desk, SILENT, None, "operator")
+    if SILENT_BREAKER in desk.breakers.restrictions:
+        board.reset(desk, SILENT_BREAKER, None, "operator")

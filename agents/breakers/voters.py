@@ -7,19 +7,24 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import ANALYSIS, VerdictFailed, VerdictGiven
 
 
-def count_verdict(desk: Desk, event: VerdictGiven | VerdictFailed) -> None:
-    """Count a model's answer or failure towards the breaker on failed answers, unless it is not part of a vote."""
-    is_on = desk.book.breakers.max_failed_verdicts_pct and not event.question.startswith(ANALYSIS)
-    if is_on and event.model not in panel_of(desk, event.question).shadows:
-        board.count_rate(desk, "failed_verdicts", is_bad=type(event) is VerdictFailed)
+def count_verdict(desk: Desk, verdict: VerdictGiven | VerdictFailed) -> None:
+    """Count a model's answer or failure towards the breaker on failed verdicts."""
+    if not desk.book.breakers.max_failed_verdicts_pct:
+        return
+
+    # An analysis is no vote, and a shadow model is only on trial. Their failures affect no trade.
+    if verdict.question.startswith(ANALYSIS) or verdict.model in panel_of(desk, verdict.question).shadows:
+        return
+    board.count_rate(desk, "failed_verdicts", is_bad=type(verdict) is VerdictFailed)
 
 
 def count_vote(desk: Desk, result: ConsensusReached | ConsensusFailed) -> None:
-    """Count a vote's result towards the breakers on model outages and on disagreement.
+    """Count a vote's result towards the breakers on model outages and on disagreement."""
+    failure = result.reason if isinstance(result, ConsensusFailed) else ""
 
-    A vote that fails because models disagree or abstain does not count as an outage.
-    """
-    reason = result.reason if isinstance(result, ConsensusFailed) else ""
-    board.count_streak(desk, "model_outage", is_bad=reason == "no_quorum")
-    if reason in ("", "disagreement"):
-        board.count_rate(desk, "disagreement", is_bad=bool(reason))
+    # Only a lack of answers is an outage. Models that disagree or abstain are working.
+    board.count_streak(desk, "model_outage", is_bad=failure == "no_quorum")
+
+    # A vote that has failed for another reason says nothing about whether the models agree.
+    if failure in ("", "disagreement"):
+        board.count_rate(desk, "disagreement", is_bad=failure == "disagreement")

@@ -73,7 +73,7 @@ def _wants_less(scheduled: ReceivedTarget, before: ReceivedTarget) -> bool:
     return before.side * target_size(scheduled) * scheduled.scale < largest * before.scale
 
 
-def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
+def requeue_missed_entry(desk: Desk, instrument: InstrumentState) -> None:
     """Let an entry that a halt has kept from its auction wait for the next one, if the book trades only at those."""
     goal = instrument.goal
     stated = instrument.signal.latest_target

@@ -309,7 +309,7 @@ def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
     assert "has not answered" in world.texts[0]
     desk.events = []
     desk.seq = 2
-    strategy.note_answer(desk)
+    strategy.record_answer(desk)
     assert world.deliver(*desk.events) == [title.replace("critical", "resolved")]
 
 

@@ -41,19 +41,20 @@ def add_agent(app: faust.App, handler: JournalHandler[DeskRole]) -> None:
         async for fetch in journal:
             # Deciding blocks, so it runs in a thread and leaves the event loop to Faust.
             async with handler.fetch_lock:
-                kafka_records = handler.records_in(fetch)
-                needed_offset = await asyncio.to_thread(handler.role.handle_fetch, fetch.partition, kafka_records)
+                frames = handler.frames_in(fetch)
+                needed_offset = await asyncio.to_thread(handler.role.handle_fetch, fetch.partition, frames)
             await handler.finish(fetch, needed_offset)
             yield needed_offset
 
 
-def decide_on(partition: DeskPartition, kafka_records: Iterable[JournalFrame]) -> None:
-    """Decide on the records of one fetch from the journal, and return once all resulting events are delivered.
+def decide_on(partition: DeskPartition, frames: Iterable[JournalFrame]) -> None:
+    """Decide on one fetch from the journal, and return once all resulting events are delivered.
 
-    Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
+    Each of the `frames` is a Kafka record with many journal records. Raises KafkaError if the events could not be sent.
+    The state is then unusable, and the worker must end.
     """
     sent_before = partition.publisher.sent
-    for batch in join_into_batches(kafka_records):
+    for batch in join_into_batches(frames):
         if batch.is_foreign:
             partition.send_to_dead_letters(batch.first)
 
@@ -169,7 +170,7 @@ class DeskRole:
         self._assigned_elsewhere = set(range(PARTITIONS)) - partitions
         self._outdated_partitions |= self._assigned_elsewhere
 
-    def handle_fetch(self, number: int, kafka_records: Iterable[JournalFrame]) -> int:
+    def handle_fetch(self, number: int, frames: Iterable[JournalFrame]) -> int:
         """Decide on consecutive records of the journal partition `number`, and return the next offset that it needs."""
         self.is_idle = False  # stays False if this raises, so that no half-changed state is saved
         partition = self.partitions.get(number)
@@ -177,7 +178,7 @@ class DeskRole:
             partition = DeskPartition(self._kafka, number, self._given_books, self._publisher)
             self.partitions[number] = partition
 
-        decide_on(partition, kafka_records)
+        decide_on(partition, frames)
 
         # A fetch may still arrive after its partition has gone to another worker. The state then remains outdated.
         if number not in self._assigned_elsewhere:

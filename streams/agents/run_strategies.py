@@ -35,8 +35,8 @@ def add_agent(app: faust.App, handler: JournalHandler[StrategyRole]) -> None:
         async for fetch in journal:
             # Strategies block, so they run in a thread and leave the event loop to Faust.
             async with handler.fetch_lock:
-                kafka_records = handler.records_in(fetch)
-                needed_offset = await asyncio.to_thread(handler.role.handle_fetch, fetch.partition, kafka_records)
+                frames = handler.frames_in(fetch)
+                needed_offset = await asyncio.to_thread(handler.role.handle_fetch, fetch.partition, frames)
             await handler.finish(fetch, needed_offset)
             yield needed_offset
 
@@ -53,7 +53,7 @@ class StrategyRole:
         self._is_idle = True
         """Whether no fetch is being processed; False after a failure."""
 
-    def handle_fetch(self, partition: int, kafka_records: Iterable[JournalFrame]) -> int:
+    def handle_fetch(self, partition: int, frames: Iterable[JournalFrame]) -> int:
         """Run the strategies on consecutive records of a journal partition, and return the first offset they need."""
         self._is_idle = False  # stays False if this raises, so that no half-changed state is saved
 
@@ -62,10 +62,10 @@ class StrategyRole:
             self._recover(partition)
         strategies = self.partitions[partition]
         needed_offset = self._recovered_offsets[partition]
-        new_records = (record for record in kafka_records if record.offset >= needed_offset)
+        new_frames = (frame for frame in frames if frame.offset >= needed_offset)
 
         # 2. Process: the built-in rules run in this thread.
-        journal = (JournalBatch(record.records() or (), record.offset + 1) for record in new_records)
+        journal = (JournalBatch(frame.records() or (), frame.offset + 1) for frame in new_frames)
         batches = list(split_by_book(journal))
         advanced = strategies.built_in.feed(batches)
 

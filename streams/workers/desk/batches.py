@@ -25,7 +25,7 @@ class RecordBatch(NamedTuple):
     """Whether the batch is a single Kafka record that no sequencer wrote."""
 
 
-def join_into_batches(kafka_records: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
+def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
     """Yield the Kafka records of the journal in batches.
 
     Records are joined if they continue the same books with nothing but prices and clock events. Any other record is a
@@ -35,8 +35,8 @@ def join_into_batches(kafka_records: Iterable[JournalFrame]) -> Iterator[RecordB
     last_offset = 0
     joined: dict[str, list[Event]] = {}
     is_foreign = False
-    for kafka_record in kafka_records:
-        journal_records = kafka_record.records()
+    for frame in frames:
+        journal_records = frame.records()
         by_book = group_by_book(journal_records or ())
 
         has_same_books = bool(joined) and joined.keys() == by_book.keys()
@@ -46,10 +46,10 @@ def join_into_batches(kafka_records: Iterable[JournalFrame]) -> Iterator[RecordB
         else:
             if first:
                 yield RecordBatch(first, last_offset, joined, is_foreign)
-            first = kafka_record
+            first = frame
             joined = by_book
             is_foreign = journal_records is None
-        last_offset = kafka_record.offset
+        last_offset = frame.offset
 
     if first:
         yield RecordBatch(first, last_offset, joined, is_foreign)

@@ -413,8 +413,8 @@ class Sequencer(WorkerService):
         """Ask Kafka where the inputs end if this sequencer was held up, so that `inputs.is_behind` can be trusted."""
         if inputs.is_behind:
             return
-        was_held_up = now - self._backlog_checked_at > BEHIND_NS
-        if was_held_up:
+        was_delayed = now - self._backlog_checked_at > BEHIND_NS
+        if was_delayed:
             inputs.extend_backlog()
         self._backlog_checked_at = now
 

@@ -44,7 +44,7 @@ class JournalHandler[Role: JournalRole](Handler):
         self.role.on_assigned({number for _topic, number in partitions})
         self._offsets_to_commit = {}
 
-    def records_in(self, fetch: Fetch) -> Iterator[JournalFrame]:
+    def frames_in(self, fetch: Fetch) -> Iterator[JournalFrame]:
         """Yield a fetch's records, until the application stops. The next worker finds the rest by the books' `seq`."""
         for record in fetch.records:
             if not (self._is_stopping or is_filler(record.key, record.value)):

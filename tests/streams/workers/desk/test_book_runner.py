@@ -126,7 +126,7 @@ def test_rejects_a_damaged_or_foreign_snapshot() -> None:
 def test_a_failing_book_reports_the_error_once_and_stops() -> None:
     host = after(40)
     before = host.running.snapshot()
-    with patch.object(accounts, "_mark_equity", side_effect=ZeroDivisionError("boom")):
+    with patch.object(accounts, "_emit_equity", side_effect=ZeroDivisionError("boom")):
         failed = BookRunner(HISTORY.book.name, HISTORY.book)
         lines = [event for entry in JOURNAL for event in failed.feed([entry])]
     assert host.running.snapshot() == before

@@ -18,16 +18,24 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
     A book that has run on Kafka never starts on a SQLite log, nor the other way round: it would lack its positions.
     """
     names = [book.name for book in books]
-    running = {book.name for book in registry.books}
-    if twice := sorted({name for name in names if names.count(name) > 1}):
-        raise BookError(f"two files have a book named {twice[0]!r}; book names must be unique")
+    duplicates = {name for name in names if names.count(name) > 1}
+    if duplicates:
+        raise BookError(f"two files have a book named {min(duplicates)!r}; book names must be unique")
+
+    running_names = {book.name for book in registry.books}
     for book in books:
         if book.name in registry.retired:
             raise BookError(f"{book.name} has been retired, and its name can't be reused; choose another name")
-        embedded = [each for log in EmbeddedLog.all() for each in loaded_registry(log).books] if book.accounts else []
-        if refusal := sharing_refusal(book, [*registry.books, *books, *embedded]):
+
+        # Two books in one account could not be reconciled with the venue. Books in SQLite logs count too.
+        embedded_books: list[Book] = []
+        if book.accounts:
+            embedded_books = [other for log in EmbeddedLog.all() for other in loaded_registry(log).books]
+        if refusal := sharing_refusal(book, [*registry.books, *books, *embedded_books]):
             raise BookError(refusal)
-        if book.name in running:
+
+        # A book that is new to this log must not have run on the other kind.
+        if book.name in running_names:
             continue
         if isinstance(event_log, EmbeddedLog):
             _refuse_book_of_kafka(book)
@@ -36,8 +44,13 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
 
 
 def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
-    """Note on this machine that these books run on Kafka, and in which accounts, if `event_log` is there."""
-    for book in () if isinstance(event_log, EmbeddedLog) else books:
+    """If `event_log` is on Kafka, leave a note on this machine that these books run there, and in which accounts.
+
+    A later start on a SQLite log reads the notes, so that it does not take one of these names or accounts.
+    """
+    if isinstance(event_log, EmbeddedLog):
+        return
+    for book in books:
         with suppress(OSError):  # a read-only folder can get no SQLite log either
             books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
             KafkaNote(books_folder() / f"{book.name}.kafka", event_log.address, frozenset(account_names(book))).write()
@@ -46,8 +59,9 @@ def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
 
 def release_accounts(event_log: EventLog, name: str) -> None:
     """Note on this machine that a book on Kafka has been retired, so another may use its accounts."""
+    brokers, _, _ = event_log.address.partition("/")
     for note in kafka_notes(name):
-        if note.address in (event_log.address, event_log.address.partition("/")[0]):  # old notes lack the namespace
+        if note.address in (event_log.address, brokers):  # a stored note may lack the namespace
             with suppress(OSError):
                 note._replace(accounts=frozenset()).write()
 
@@ -70,9 +84,9 @@ def _refuse_book_of_kafka(book: Book) -> None:
             f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note.path}"
         )
     for note in kafka_notes():
-        if shared := note.accounts & account_names(book):
+        if accounts := note.accounts & account_names(book):
             raise BookError(
-                f"{note.path.stem} already trades in the account {min(shared)}, on {note.where}; retire it there, or"
+                f"{note.path.stem} already trades in the account {min(accounts)}, on {note.where}; retire it there, or"
                 f" give {book.name} a subaccount and a `profile`. If it is already retired, delete {note.path}"
             )
 

@@ -44,32 +44,39 @@ class EmbeddedProcess(Process):
         Raises QuorumError if another process runs the book.
         """
         if not self._store.exists:
-            self.past = None
+            self.existing_log = None
             return 0
         self.opened.enter_context(self._store.owned())
         take_waiting_changes(self.event_log)
         self.registry.load()
-        decided = self._store.last(PROGRESS)
-        return self._store.event(decided).seq if decided else 0
+        last_progress = self._store.last(PROGRESS)
+        return self._store.event(last_progress).seq if last_progress else 0
 
     def add_archiver(self, lake: str) -> None:
-        """Add the part that moves old events to Parquet: to `lake`, or else within the book's folder.
+        """Add the service that moves old events to Parquet: to `lake`, or else within the book's folder.
 
         Raises QuorumError if `lake` is no valid address. It need not be reachable.
         """
         if "://" in lake and not lake.startswith(S3_PREFIX):
             raise QuorumError(f"--lake {lake}: give a folder or s3://BUCKET/PREFIX")
-        place = lake and open_store(lake if lake.startswith(S3_PREFIX) else str(Path(lake).resolve())).where
-        self.parts["archiver"] = partial(EmbeddedArchiver, self.event_log, self._clock, place)
+
+        # The log stores the address, so a folder is made absolute: a later start may be from another directory.
+        lake_address = ""
+        if lake:
+            location = lake if lake.startswith(S3_PREFIX) else str(Path(lake).resolve())
+            lake_address = open_store(location).where
+        self.services["archiver"] = partial(EmbeddedArchiver, self.event_log, self._clock, lake_address)
 
     def add_alerts(self, path: Path) -> None:
-        """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
+        """Add the services that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
         from quorum.streams.transports.embedded.alerter import EmbeddedAlerter
         from quorum.streams.workers.alerts.alerting import Sentinel
 
-        dispatch = self.dispatch_of(path)
-        self.parts["alerts"] = lambda: EmbeddedAlerter(self.event_log, dispatch)
-        self.parts["sentinel"] = lambda: Sentinel(self.event_log.where, lambda: self._store.failure, dispatch, "disk")
+        dispatch = self.load_dispatch(path)
+        self.services["alerts"] = lambda: EmbeddedAlerter(self.event_log, dispatch)
+        self.services["sentinel"] = lambda: Sentinel(
+            self.event_log.where, lambda: self._store.failure, dispatch, "disk"
+        )
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
         """Add the executor of the real account `name`, after checking that its API key and settings are safe.
@@ -79,21 +86,27 @@ class EmbeddedProcess(Process):
         """
         self.hide(keys.secrets)
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, self._clock)))
-        check = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))  # it has to pass only once
-        outage_during(check)
-        executor = partial(EmbeddedVenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check)
-        self.parts[f"executor {name}"] = executor
+
+        # The check has to pass only once. Trying it now refuses an unsafe key before anything starts.
+        check_safety = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))
+        outage_during(check_safety)
+
+        executor = partial(
+            EmbeddedVenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check_safety
+        )
+        self.services[f"executor {name}"] = executor
 
     def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:
-        """Start the desk, call `prepare`, and run the parts within `display` until a signal comes."""
-        with self.serving() as stopping, nullcontext() if self.past else self._store.owned():
+        """Start the desk, call `prepare`, and run the services within `display` until a signal comes."""
+        # `resume` has locked a log that existed. A new one is created and locked only now.
+        with self.serving() as stopping, nullcontext() if self.existing_log else self._store.owned():
             remember_books_folder()
             worker = EmbeddedWorker(self.event_log, self.registry, self.health, self._clock)
             with worker.deciding(stopping):
-                for step in prepare:
-                    step()
+                for preparation in prepare:
+                    preparation()
                 with display:
-                    worker.run(self.parts, stopping)
+                    worker.run(self.services, stopping)
         self.registry.load()
 
 
@@ -103,17 +116,27 @@ def take_waiting_changes(event_log: EmbeddedLog) -> None:
     This must happen before edits of the book's file are applied and before executors start.
     """
     store = event_log.store
-    rows = (row for page in store.pages({CONTROL: store.metadata("inputs_read")}) for row in page)
-    if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
-        host = EmbeddedRunner(event_log)
-        host.recover()
-        while store.metadata("inputs_read") < waiting[-1]:
-            host.turn()
+    unread_commands = (row for page in store.pages({CONTROL: store.metadata("inputs_read")}) for row in page)
+    change_positions = [
+        row.position for row in unread_commands if isinstance(store.event(row), BookChangeRequested | RulesChanged)
+    ]
+    if not change_positions:
+        return
+
+    # Run the book, without feeds or executors, until it has read the last of these changes.
+    runner = EmbeddedRunner(event_log)
+    runner.recover()
+    while store.metadata("inputs_read") < change_positions[-1]:
+        runner.turn()
 
 
 def capped_by_file(book: Book, file: Book) -> Book:
     """Return the book with account limits no higher than the file's, because no command may raise an executor's."""
-    if any(ours.testnet and not its.testnet for ours in file.accounts.values() for its in book.accounts.values()):
+    # A user who believes the file would think that no real money is at stake.
+    says_testnet = any(account.testnet for account in file.accounts.values())
+    trades_real_money = any(not account.testnet for account in book.accounts.values())
+    if says_testnet and trades_real_money:
         raise QuorumError(f"{book.name} trades REAL MONEY, but its file says `testnet`; remove that, or use a new name")
-    accounts = {name: each.tightened(file.accounts.get(name, each)) for name, each in book.accounts.items()}
+
+    accounts = {name: account.tightened(file.accounts.get(name, account)) for name, account in book.accounts.items()}
     return replace(book, accounts=accounts)

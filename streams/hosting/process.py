@@ -1,4 +1,4 @@
-"""What every long-running command assembles: logs without secrets, health pages, and parts that suit any log."""
+"""What every long-running command assembles: logs without secrets, health pages, and services that suit any log."""
 
 import re
 import threading
@@ -25,26 +25,28 @@ if TYPE_CHECKING:
     from quorum.streams.workers.alerts.delivery import Dispatch
     from quorum.streams.workers.feeds.book_feeds import FeedPlan
 
-_SECRET = re.compile(r"QUORUM_ALERT_.*|.*_(KEY|TOKEN|SECRET|PASSWORD)")
+_SECRET_VARIABLE = re.compile(r"QUORUM_ALERT_.*|.*_(KEY|TOKEN|SECRET|PASSWORD)")
 """Environment variables whose values are kept out of logs, also for books that start later."""
 
 
 class Process:
-    """A process that runs until a signal stops it. As a context manager, it closes what its parts have opened."""
+    """A process that runs until a signal stops it. As a context manager, it closes what its services have opened."""
 
     def __init__(self, event_log: EventLog, name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
-        """Set up the logs. `port` and `host` are those of the health pages."""
+        """Set up logging, with `secrets` hidden. The health pages will listen on `host` and `port`."""
         self.event_log = event_log
         self._name = name
-        self._address = (port, host)
-        self._secrets = [value for variable, value in VARIABLES.items() if _SECRET.fullmatch(variable)]
+        self._health_port = port
+        self._health_host = host
+        self._secrets = [value for variable, value in VARIABLES.items() if _SECRET_VARIABLE.fullmatch(variable)]
         self.hide(secrets)
         self.health = Health(name)
         self.registry = Registry(event_log)
         self.opened = ExitStack()
-        self.parts: dict[str, Callable[[], WorkerService]] = {}
-        """Factories of the parts to run besides the roles, by name."""
-        self.past: EventLog | None = event_log
+        """The connections and files to close at the end."""
+        self.services: dict[str, Callable[[], WorkerService]] = {}
+        """Factories of the services to run besides the roles, by name."""
+        self.existing_log: EventLog | None = event_log
         """The log, or None if it did not exist at the start."""
 
     def __enter__(self) -> Self:
@@ -61,10 +63,10 @@ class Process:
     @contextmanager
     def serving(self) -> Iterator[threading.Event]:
         """Serve the health and metrics pages during the block. Yield an event that is set on a shutdown signal."""
-        with shutdown.stop_on_signal() as stopping, serve(self.health, *self._address):
+        with shutdown.stop_on_signal() as stopping, serve(self.health, self._health_port, self._health_host):
             yield stopping
 
-    def dispatch_of(self, path: Path) -> Dispatch:
+    def load_dispatch(self, path: Path) -> Dispatch:
         """Load the alert routes file at `path`, and return its rules with the opened channels and the heartbeat URL.
 
         Raises QuorumError if the file is invalid or a secret is missing.
@@ -79,7 +81,7 @@ class Process:
         return Dispatch(routes, open_channels(routes), heartbeat)
 
     def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
-        """Add the part that gives the books the newest bars of an archive."""
+        """Add the service that gives the books the newest bars of an archive."""
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.warm_up_events import LiveHistory
         from quorum.streams.ops.warm_up_bars import histories
@@ -89,17 +91,17 @@ class Process:
             for book in books:
                 yield from histories(place_of(archive), book, time.time_ns(), getuser(), LiveHistory)
 
-        self.parts["warm-up"] = lambda: WarmUpSender(self.event_log, read)
+        self.services["warm-up"] = lambda: WarmUpSender(self.event_log, read)
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         """Add the feeds of the books, which also warm them up."""
         from quorum.streams.workers.feeds.book_feeds import PART, BookFeeds
 
         names = {book.name for book in books}
-        self.parts[PART] = lambda: BookFeeds(self.event_log, self.registry, names, plan, self.health, getuser())
+        self.services[PART] = lambda: BookFeeds(self.event_log, self.registry, names, plan, self.health, getuser())
 
 
-def keys_of(books: Sequence[Book]) -> list[str]:
+def model_api_keys(books: Sequence[Book]) -> list[str]:
     """Return the API keys of the books' hosted models, to keep them out of logs.
 
     Raises BookError if a model has no key or no price, because the gateway could not call it.
@@ -110,8 +112,9 @@ def keys_of(books: Sequence[Book]) -> list[str]:
 
     keys: set[str] = set()
     for book in books:
+        # The clients are built only for the errors that this raises.
         model_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0)
-        asked = [book.models[name] for name in book.asked]
-        called = [model for model in asked if model.kind in KEYED]
-        keys.update(address_of(model).key for model in called)
+        asked_models = [book.models[name] for name in book.asked]
+        hosted_models = [model for model in asked_models if model.kind in KEYED]
+        keys.update(address_of(model).key for model in hosted_models)
     return sorted(keys - {NO_KEY})

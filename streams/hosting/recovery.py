@@ -13,11 +13,13 @@ from quorum.streams.workers.sequencer.registry import Registry
 
 def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[str]:
     """Return the names of those books that have run before, but whose settings the topic `books` has lost."""
-    unknown = {book.name for book in books} - {book.name for book in registry.books}
-    if not unknown:
+    unregistered = {book.name for book in books} - {book.name for book in registry.books}
+    if not unregistered:
         return []
     with event_log.watcher({topic: NEWEST[topic] for topic in (BOOKS, PROGRESS)}) as watcher:
-        return [view.book for view in watcher.overview.in_order() if view.book in unknown and view.has_lost_settings]
+        return [
+            view.book for view in watcher.overview.in_order() if view.book in unregistered and view.has_lost_settings
+        ]
 
 
 def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) -> list[Start]:
@@ -25,19 +27,27 @@ def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) ->
 
     If the topic `books` has lost a book's settings, they are recovered from its journal.
     """
-    lost = lost_books(event_log, registry, files)
-    return [_recovered(event_log, file) if file.name in lost else start_of(registry, file) for file in files]
+    lost_names = lost_books(event_log, registry, files)
+    return [
+        _start_from_journal(event_log, file) if file.name in lost_names else start_of(registry, file) for file in files
+    ]
 
 
-def _recovered(event_log: EventLog, file: Book) -> Start:
-    """Return the settings in force. The file changes none: its edits cannot be told from values that were replaced."""
-    host = present_state(event_log, file.name)
-    if host.failure or not host.seq:
+def _start_from_journal(event_log: EventLog, file: Book) -> Start:
+    """Return a start with the settings in force, as replayed from the book's journal. Raises BookError if that fails.
+
+    The file changes none of them: without the topic `books`, its edits cannot be told from values since replaced.
+    """
+    runner = present_state(event_log, file.name)
+    if runner.failure or not runner.seq:
         raise BookError(
             f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"
             " `quorum ops lake restore`, or choose another name (docs/runbook.md#lost-topic)"
         )
-    if host.running.is_retired:
+    if runner.running.is_retired:
         raise BookError(f"{file.name} has been retired, and its name can't be reused; choose another name")
-    desk = host.running.desk  # there is none if its first settings were refused
-    return Start(desk.book, file, desk.book, is_recovered=True) if desk else Start(file, file)
+
+    desk = runner.running.desk
+    if desk is None:  # its first settings were refused, so the file starts it
+        return Start(file, file)
+    return Start(desk.book, file, desk.book, is_recovered=True)

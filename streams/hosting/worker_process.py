@@ -1,7 +1,7 @@
 """One worker process: runs the requested roles, restarts each one that fails, and shuts them down in order.
 
-The desk is a Faust application in the main thread's event loop, and every other role has threads of its own. Roles do
-not depend on each other, so each can run in its own process, or on its own machine. A role starts its Kafka clients
+The desk is a Faust application in the main thread's event loop, and every other role has separate threads. Roles do
+not depend on each other, so each can run in a separate process, or on another machine. A role starts its Kafka clients
 only for the partitions that have books.
 
 A worker that has both the sequencer and the strategies keeps them in one process. A bar and the strategy's answer are
@@ -42,7 +42,7 @@ from quorum.streams.workers.strategy.partition_log import PartitionLog
 Role = Literal["sequencer", "desk", "strategy", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "strategy", "gateway", "executor")
 BUSIEST: tuple[tuple[Role, ...], ...] = (("desk",), ("sequencer", "strategy"), ("executor",))
-"""The order in which roles get their own process. The gateway gets none: it mostly waits."""
+"""The order in which roles get a separate process. The gateway gets none: it mostly waits."""
 BOOKS_PER_DESK = 50
 """Number of books for which a further desk is worth its memory."""
 STRATEGIES_END_S = 5.0
@@ -55,9 +55,16 @@ def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
 
     Many books get one more. On two cores, the sequencer would otherwise wait for the executor's threads.
     """
-    rounds = max(books - 1, 0) // BOOKS_PER_DESK
-    usable = len(_groups(roles)) + ("gateway" in roles) + rounds * len(_repeatable(roles))
-    return min(cores + (cores > 1 and rounds > 0 and "sequencer" in roles), max(usable, 1))
+    # Each group of roles can use a process, and so can the gateway. The desks repeat for every `BOOKS_PER_DESK` books.
+    further_desks = max(books - 1, 0) // BOOKS_PER_DESK
+    usable_processes = len(_role_groups(roles)) + further_desks * len(_repeatable_groups(roles))
+    if "gateway" in roles:
+        usable_processes += 1
+
+    max_processes = cores
+    if cores > 1 and further_desks > 0 and "sequencer" in roles:
+        max_processes += 1
+    return min(max_processes, max(usable_processes, 1))
 
 
 def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[tuple[Role, ...], str]]]:
@@ -66,25 +73,29 @@ def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tupl
     Each child's roles come with a suffix for its worker name. Once each group has a process, the remaining processes
     run further desks and strategies, which share the partitions as those of other workers do.
     """
-    groups = _groups(roles)
+    # The main process runs the gateway. Without one, it takes the least busy group instead.
+    groups = _role_groups(roles)
     if "gateway" not in roles:
-        del groups[-1:]  # the main process keeps it
+        del groups[-1:]
+
+    # List all children that could be useful, the most useful first, and keep as many as there are processes for.
     children = [(group, "") for group in groups]
-    children += [(group, f".{n}") for n in range(2, PARTITIONS + 1) for group in _repeatable(roles)]
+    children += [(group, f".{number}") for number in range(2, PARTITIONS + 1) for group in _repeatable_groups(roles)]
     del children[max(processes - 1, 0) :]
-    elsewhere = {role for group, suffix in children if not suffix for role in group}
-    return [role for role in roles if role not in elsewhere], children
+
+    child_roles = {role for group, suffix in children if not suffix for role in group}
+    return [role for role in roles if role not in child_roles], children
 
 
-def _groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
-    """Return the roles that can have a process of their own, busiest first."""
+def _role_groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+    """Return the groups of these roles that can have a separate process, busiest first."""
     groups = (tuple(role for role in group if role in roles) for group in BUSIEST)
     return [group for group in groups if group]
 
 
-def _repeatable(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
+def _repeatable_groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
     """Return the groups whose work grows with the number of books: those that run a desk, or a replica of one."""
-    return [group for group in _groups(roles) if "desk" in group or "strategy" in group]
+    return [group for group in _role_groups(roles) if "desk" in group or "strategy" in group]
 
 
 def run_roles(kafka: Kafka, roles: Sequence[Role], health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
@@ -134,38 +145,47 @@ class Worker:
         log.info("started", extra={"roles": [*self._roles, *self._extra_roles]})
         if self._roles:
             self._registry.load()
-        member = partial(Membership, self._kafka, worker=self._name, health=self._health)
+
+        # A sequencer or an executor runs once for each partition that its consumer group gives this worker.
+        membership = partial(Membership, self._kafka, worker=self._name, health=self._health)
         executor = partial(PaperExecutor, self._kafka, clock=self._clock)
-        makers: dict[Role, Callable[[], WorkerService]] = {
-            "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
-            "executor": partial(member, "executor", ORDERS, executor, is_needed=self._has_paper_book),
+        factories: dict[Role, Callable[[], WorkerService]] = {
+            "sequencer": partial(membership, "sequencer", JOURNAL, self._sequencer),
+            "executor": partial(membership, "executor", ORDERS, executor, is_needed=self._has_paper_book),
             "gateway": partial(ServiceForBooks, self._registry, attrgetter("asked"), self._gateway),
         }
-        if "sequencer" not in self._roles:
-            makers["strategy"] = partial(StrategyService, self._kafka, self._name, self._clock)
-        parts: dict[str, Callable[[], WorkerService]] = {role: makers[role] for role in self._roles if role in makers}
-        parts |= self._helpers() | self._extra_roles
+        if "sequencer" not in self._roles:  # otherwise the strategies run beside their sequencers
+            factories["strategy"] = partial(StrategyService, self._kafka, self._name, self._clock)
+        services: dict[str, Callable[[], WorkerService]] = {
+            role: factories[role] for role in self._roles if role in factories
+        }
+        services |= self._support_services() | self._extra_roles
+
+        # Each service gets a thread. The desk is a Faust application, which needs the main thread.
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
         threads = Threads(END_S)
-        for name, make in parts.items():
-            threads.start(name, partial(run, name, make), stopping)
+        for name, factory in services.items():
+            threads.start(name, partial(run, name, factory), stopping)
         if "desk" in self._roles:
             run("desk", self._make_desk, stopping)
         stopping.wait()
-        threads.stop(*parts)
+        threads.stop(*services)
 
-    def _helpers(self) -> dict[str, Callable[[], WorkerService]]:
-        """Return the parts that the roles need besides their own."""
-        helpers: dict[str, Callable[[], WorkerService]] = {}
+    def _support_services(self) -> dict[str, Callable[[], WorkerService]]:
+        """Register the readiness checks that the roles need, and return the factories of the services behind them.
+
+        They check that Kafka answers, that no open transaction blocks a partition, and that the desk keeps up.
+        """
+        services: dict[str, Callable[[], WorkerService]] = {}
         if self._roles:
             reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
-            helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
-        users = [role for role in permissions.ROLES if role in self._roles or role in self._extra_roles]
-        if topics := [topic for role in users for topic in permissions.read_by(role)]:
-            blockage = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
-            self._health.probe("partitions", lambda: blockage.reason)
-            helpers["transactions"] = lambda: blockage
+            services |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
+        kafka_roles = [role for role in permissions.ROLES if role in self._roles or role in self._extra_roles]
+        if topics := [topic for role in kafka_roles for topic in permissions.read_by(role)]:
+            blocked_partitions = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
+            self._health.probe("partitions", lambda: blocked_partitions.reason)
+            services["transactions"] = lambda: blocked_partitions
         if "desk" in self._roles:
             lag = JournalLag(
                 self._kafka,
@@ -175,10 +195,11 @@ class Worker:
             )
             self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
             self._health.probe("prices", lambda: self._desk.missing_prices() if self._desk else "")
-            helpers["lag"] = lambda: lag
-        return helpers
+            services["lag"] = lambda: lag
+        return services
 
     def _is_spare(self) -> bool:
+        """Return whether this desk runs but has no partition, because the worker's other desks have them all."""
         desk = self._desk
         return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
 
@@ -187,6 +208,7 @@ class Worker:
         return self._desk
 
     def _has_paper_book(self, partition: int) -> bool:
+        """Return whether a partition may need the paper executor. A book with unreadable settings might be on paper."""
         names = [book.name for book in self._registry.books if not book.accounts]
         return any(partition_of(name) == partition for name in [*names, *self._registry.unreadable])
 
@@ -233,6 +255,7 @@ class _WithStrategies(WorkerService):
         self._supervise = partial(supervise, KafkaLog(kafka).why_failed, health, name, lambda: strategies)
 
     def turns(self) -> Turns:
+        """Run the sequencer's turns, and start the strategies' thread once the partition has books."""
         try:
             with Threads(STRATEGIES_END_S) as threads, closing(self._sequencer.turns()) as turns:
                 for pause_s in turns:

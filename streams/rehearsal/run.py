@@ -1,4 +1,4 @@
-"""Runs a dress rehearsal: on separate topics, with all parts in this process, from an archive to a log."""
+"""Runs a dress rehearsal: on separate topics, with all services in this process, from an archive to a log."""
 
 import secrets
 import threading
@@ -41,9 +41,10 @@ def rehearse(
 ) -> Exported:
     """Play an archive through Kafka and write its log to `settings.out`, as a local replay does, but without a report.
 
-    The topics are deleted at the end. `stopping` ends the run between two entries; the log up to there is written.
-    Raises ArchiveError if the archive is unusable, KafkaError if a part fails or does not respond.
+    The topics are deleted at the end. `stopping` ends the run between two records; the log up to there is written.
+    Raises ArchiveError if the archive is unusable, KafkaError if a service fails or does not respond.
     """
+    # A rehearsal must equal a replay. So it refuses the inputs that a replay reads beside its journal.
     if book.retrieves:
         raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
     strategy = RehearsalStrategy(book)
@@ -51,41 +52,46 @@ def rehearse(
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
+
     replayed = settings.replayed()
     with new_run(settings.out, book, replayed, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-        figures = strategy.desk.derived(PromptCharts).optional_series
-        if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
+        fundamentals = strategy.desk.derived(PromptCharts).optional_series
+        if any(isinstance(event, SeriesPublished) and event.name in fundamentals for event in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
-        recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
-        stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")
-        create_topics(structs.replace(stage, retention_days=FOREVER))  # old records would expire at once
-        stack.callback(delete_topics, stage)
+        recorded_verdicts = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
 
-        def show(now: int, entries: int) -> None:
-            on_progress(Progress(*source.span, now, entries))
+        # The rehearsal gets separate topics, so that no live book reads its orders.
+        rehearsal_kafka = structs.replace(
+            kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}."
+        )
+        create_topics(structs.replace(rehearsal_kafka, retention_days=FOREVER))  # old records would expire at once
+        stack.callback(delete_topics, rehearsal_kafka)
 
-        sequencer = RehearsalSequencer(stage, strategy, source, on_progress=show)
+        def report_progress(now: int, record_count: int) -> None:
+            on_progress(Progress(*source.span, now, record_count))
+
+        sequencer = RehearsalSequencer(rehearsal_kafka, strategy, source, on_progress=report_progress)
         if settings.speed is not None:
             sequencer.pacer = WallPacer(settings.speed, lambda: None)
-        parts: dict[str, WorkerService] = {
-            "executor": RehearsalExecutor(stage, partition_of(book.name), book),
-            "gateway": KafkaGateway(stage, [book], rehearsal=recorded),
-            "desk": DeskService(stage, "", [book]),
+        services: dict[str, WorkerService] = {
+            "executor": RehearsalExecutor(rehearsal_kafka, partition_of(book.name), book),
+            "gateway": KafkaGateway(rehearsal_kafka, [book], rehearsal=recorded_verdicts),
+            "desk": DeskService(rehearsal_kafka, "", [book]),
             "sequencer": sequencer,
         }
-        _run(parts, sequencer.done, stopping)
-        exported = export(KafkaLog(stage), book.name, out, book=book, market_data=False)
+        _run(services, sequencer.done, stopping)
+        exported = export(KafkaLog(rehearsal_kafka), book.name, out, book=book, market_data=False)
         replayed.write(out)
         this_provenance().write(out)
         return exported
 
 
-def _run(parts: dict[str, WorkerService], done: threading.Event, stopping: threading.Event) -> None:
-    """Run all parts until the archive is finished or one of them fails."""
+def _run(services: dict[str, WorkerService], done: threading.Event, stopping: threading.Event) -> None:
+    """Run all services until the archive is finished or one of them fails."""
     with Threads(END_S) as threads:
-        for name, part in parts.items():
-            threads.run_once(name, part)
+        for name, service in services.items():
+            threads.run_once(name, service)
         while not (done.is_set() or stopping.is_set() or threads.failures):
             done.wait(0.1)
     for name, error in threads.failures.items():

@@ -1,18 +1,18 @@
-"""The dress rehearsal: the live parts process an archive on separate topics, on the archive's time.
+"""The dress rehearsal: the live services process an archive on separate topics, on the archive's time.
 
 Desk, gateway and executor are those of a live session. This sequencer merges by archive time instead of arrival, and
-writes an entry only once all results of earlier entries have come back. So the whole log equals that of a local replay,
-entry by entry. Every entry costs a round trip through Kafka.
+writes a record only once all results of earlier records have come back. So the whole log equals that of a local
+replay, record by record. Every record costs a round trip through Kafka.
 
-On topic `progress`, each part reports under its own key: the desk under BOOK; the executor under `executor/BOOK`, with
-the last entry `seq` and time `observed_at` that it has processed; the sequencer under `sequencer/BOOK`, with its time.
+On topic `progress`, each service reports under its key: the desk under BOOK; the executor under `executor/BOOK`, with
+the last record `seq` and time `observed_at` that it has processed; the sequencer under `sequencer/BOOK`, with its time.
 """
 
 import threading
 import time
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
-from typing import cast
+from typing import NamedTuple, cast
 
 from confluent_kafka import Message, Producer
 from msgspec.structs import replace
@@ -47,7 +47,7 @@ from quorum.streams.workers.sequencer.intake import Intake
 from quorum.streams.workers.sequencer.sequencer import INPUTS
 from quorum.streams.workers.sequencer.writer import Journal
 
-PART = "sequencer"
+ROLE = "sequencer"
 ORDINAL = "ordinal"
 """Header of a published input: its position in the archive."""
 ROW = "row"
@@ -63,31 +63,48 @@ The executor therefore publishes all results of an order at once, with their fut
 """
 
 
-def passed_key(book: str) -> str:
+class Position(NamedTuple):
+    """Where an event belongs in the journal: by its time, and at equal times by the rank of its kind."""
+
+    at: int
+    rank: int
+
+
+class Answer(NamedTuple):
+    """A fill, a verdict or a risk file's answer that waits for its position in the journal."""
+
+    position: Position
+    number: int
+    """Orders the answers of equal time and rank."""
+    event: Event
+
+
+def time_notice_key(book: str) -> str:
     """Return the key of the records on `progress` by which a rehearsal's sequencer tells the executor the time."""
-    return part_key(book, PART)
+    return part_key(book, ROLE)
 
 
 class RehearsalExecutor(PaperExecutor):
-    """The paper executor of a rehearsal. It follows the historical data's time, and also reports its progress."""
+    """The paper executor of a rehearsal. It follows the archive's time, and also reports its progress."""
 
     def __init__(self, kafka: Kafka, partition: int, book: Book) -> None:
         """Execute for one book."""
         super().__init__(kafka, partition, [book], snapshot_every_s=float("inf"), clock=lambda: ALL_DUE)
         self._name = book.name
-        self._last_cause = ""
-        self._reported = self._book.processed("")
+        self._last_notice_id = ""
+        self._reported_progress = self._book.processed("")
 
     @property
     def _book(self) -> PaperBook:
         return self.books[self._name]
 
     def _poll_and_execute(self) -> None:
+        """Execute as on paper, and then report any progress, for which the sequencer waits."""
         super()._poll_and_execute()
-        progress = self._book.processed(self._last_cause)
-        if progress != self._reported:
+        progress = self._book.processed(self._last_notice_id)
+        if progress != self._reported_progress:
             self._write(PROGRESS, [progress])
-            self._reported = progress
+            self._reported_progress = progress
 
     def _give_up(self, _book: PaperBook, error: Exception) -> None:
         raise error  # it is the only book
@@ -96,23 +113,28 @@ class RehearsalExecutor(PaperExecutor):
         return 0  # on archive time, no order is late
 
     def _route_record(self, message: Message) -> None:
-        if message.key() == passed_key(self._book.name).encode():
+        """Apply a time notice from the sequencer to the simulated exchange, and treat other records as on paper.
+
+        A notice may carry the next market event, so that its fills are known before that event is journaled. This
+        executor's progress reports are skipped.
+        """
+        if message.key() == time_notice_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
-            passed = decode_trusted(message.value() or b"")
+            time_notice = decode_trusted(message.value() or b"")
             row = header_of(message, ROW)
-            self._book.advance_exchange(passed.observed_at, decode_trusted(row) if row else None)
-            self._last_cause = passed.id
+            self._book.advance_exchange(time_notice.observed_at, decode_trusted(row) if row else None)
+            self._last_notice_id = time_notice.id
         elif message.key() != snapshot_key(self._book.name).encode():
             super()._route_record(message)
 
 
 class RehearsalSequencer(WorkerService):
-    """Publishes historical data to Kafka and writes one book's journal from it, on the data's own time."""
+    """Publishes historical data to Kafka and writes one book's journal from it, on the data's time."""
 
     def __init__(
         self, kafka: Kafka, strategy: RehearsalStrategy, source: Archive, *, on_progress: Callable[[int, int], None]
     ) -> None:
-        """`on_progress` receives the archive's time, in ns, and the number of entries so far."""
+        """`on_progress` receives the archive's time, in ns, and the number of records so far."""
         self._strategy = strategy
         book = strategy.desk.book
         self._kafka = kafka
@@ -122,28 +144,33 @@ class RehearsalSequencer(WorkerService):
         self._refused: list[RecordRefused] = []
         self._name = book.name
         self._on_progress = on_progress
-        self._places = partitions_of(topic.name for topic in INPUTS)
-        self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
+        self._partitions = partitions_of(topic.name for topic in INPUTS)
+        self._partitions += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = new_client(Producer, kafka.producer() | {"linger.ms": 5})
-        self._archive = self._in_order(source)
+        self._archive_inputs = self._in_order(source)
         self._prices_end = NEVER
         """Time of the archive's last price, once that has been read."""
-        self._published = self._consumed = 0
-        self._arrived: dict[int, Event | None] = {}
-        self._answers: list[tuple[int, int, int, Event]] = []
-        self._asked: set[str] = set()
-        self._questions: dict[str, int] = {}
+        self._published_count = self._next_ordinal = 0
+        self._inputs_by_ordinal: dict[int, Event | None] = {}
+        """The inputs that Kafka has returned, by their number in the archive. A refused one is None."""
+        self._answers: list[Answer] = []
+        """A heap."""
+        self._question_ids: set[str] = set()
+        self._request_numbers: dict[str, int] = {}
+        """By the id of a request to one voter: its number in the order of asking."""
         self._verdicts: list[ModelEvent] = []
         """Verdicts received since the last step."""
-        self._answered = self._fills = self._checks = self._ticked_at = 0
-        self._desk = self._executor = JournalProcessed(id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN)
-        self._shown = 0
-        self._last_shown = ""
-        self._is_shown = False
+        self._answered_count = self._fill_count = self._risk_answer_count = self._ticked_at = 0
+        self._desk_progress = self._executor_progress = JournalProcessed(
+            id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN
+        )
+        self._notice_count = 0
+        self._last_notice_id = ""
+        self._is_next_input_announced = False
         """Whether the next input has been shown to the executor."""
         self._mark_ns = book.mark_every_min * NS_PER_MIN
-        self._has_begun = self._is_exhausted = False
-        self._horizon = NEVER
+        self._has_begun = self._is_archive_read = False
+        self._paced_until = NEVER
         self.pacer: WallPacer | None = None
         self.done = threading.Event()
         """Set when the archive is finished."""
@@ -152,7 +179,7 @@ class RehearsalSequencer(WorkerService):
         """Publish the historical data and write the journal. Raises KafkaError or KafkaException if Kafka fails."""
         self._journal.open()
         self._journal.seqs[self._name] = 0
-        with Reader(self._kafka, dict.fromkeys(self._places, 0), group="sequencer-inputs") as self._reader:
+        with Reader(self._kafka, dict.fromkeys(self._partitions, 0), group="sequencer-inputs") as self._reader:
             while True:
                 yield 0
                 self._turn()
@@ -160,215 +187,259 @@ class RehearsalSequencer(WorkerService):
     # One turn
 
     def _turn(self) -> None:
-        """Wait until all results have come back, then take the next step of the archive."""
+        """Wait until all results of the journal so far have come back, and then journal what comes next."""
         self._publish()
-        if self._published > self._consumed and self._consumed not in self._arrived:
-            self._await(lambda: self._consumed in self._arrived, "published inputs were not read back")
+        if self._published_count > self._next_ordinal and self._next_ordinal not in self._inputs_by_ordinal:
+            self._await(lambda: self._next_ordinal in self._inputs_by_ordinal, "published inputs were not read back")
+
+        # As in a replay, the journal begins with a clock event at the time of the first input.
         if not self._has_begun:
             self._has_begun = True
-            first = self._next_input()
-            self._advance([], None if first is None else first[0])
+            first_input = self._next_input()
+            self._write_journal([], clock_at=None if first_input is None else first_input.observed_at)
             return
-        self._await(self._is_idle, "the parts did not process the journal")
-        for verdict in self._verdicts:  # at equal times, in the order of their questions
-            heappush(self._answers, (verdict.observed_at, _rank(verdict), self._questions[verdict.request_id], verdict))
-        self._answered += len(self._verdicts)
+
+        self._await(self._are_results_complete, "the parts did not process the journal")
+
+        # Verdicts arrive in any order. At equal times, they are journaled in the order of their questions.
+        for verdict in self._verdicts:
+            heappush(self._answers, Answer(_position(verdict), self._request_numbers[verdict.request_id], verdict))
+        self._answered_count += len(self._verdicts)
         self._verdicts.clear()
+
         if self._has_moment_ended():
             self._ask_strategy(self._journal.last_times[self._name])
         else:
-            self._step()
+            self._journal_next_event()
         self._on_progress(self._journal.last_times[self._name], self._journal.seqs[self._name])
 
     def _has_moment_ended(self) -> bool:
         """Return whether bars have closed, and no more market data of their time follows."""
-        following = self._next_input()
-        present = (self._journal.last_times[self._name], MARKET_RANK)
-        return bool(self._strategy.closed) and (following is None or following[:2] > present)
+        next_input = self._next_input()
+        if not self._strategy.closed:
+            return False
+        present = Position(self._journal.last_times[self._name], MARKET_RANK)
+        return next_input is None or _position(next_input) > present
 
     def _ask_strategy(self, now: int) -> None:
-        self._strategy.answer(now, lambda targets: self._advance([targets]))
+        self._strategy.answer(now, lambda targets: self._write_journal([targets]))
 
-    def _step(self) -> None:
-        """Journal the next event by time and rank: an input, an answer, targets, or a clock event."""
+    def _journal_next_event(self) -> None:
+        """Journal the event that comes first by time and rank: an input, an answer, targets, or a clock event."""
         next_input = self._next_input()
         answer = self._answers[0] if self._answers else None
-        clock = (self._desk.due or NEVER, CLOCK_RANK)
-        venue = (self._executor.due or NEVER, RANKS[FILLS])
-        strategy = (self._strategy.host.due, TARGETS_RANK)
-        first = min(clock, venue, strategy, *(each[:2] for each in (next_input, answer) if each))
-        if next_input is None and first[0] > self._end():
+        desk_timer = Position(self._desk_progress.due or NEVER, CLOCK_RANK)
+        venue_timer = Position(self._executor_progress.due or NEVER, RANKS[FILLS])
+        strategy_timer = Position(self._strategy.host.due, TARGETS_RANK)
+
+        candidates = [desk_timer, venue_timer, strategy_timer]
+        if next_input is not None:
+            candidates.append(_position(next_input))
+        if answer is not None:
+            candidates.append(answer.position)
+        first = min(candidates)
+
+        # After the archive's end, timers no longer ring. Only the answers that are still due are journaled.
+        if next_input is None and first.at > self._last_mark_at():
             if answer is None:
                 self.done.set()
                 return
-            first = answer[:2]
-        self._wait_for_pace(first[0])
-        if venue == first:
-            self._show(first[0])
-        elif strategy == first:
-            self._ask_strategy(first[0])
-        elif answer is not None and answer[:2] == first:
-            if not is_night_after(heappop(self._answers)[3], self._prices_end):
-                self._advance([answer[3]])
-        elif next_input is not None and next_input[:2] == first:
-            if self._executor.requests and not self._is_shown and next_input[1] == MARKET_RANK:
-                self._show(next_input[0], next_input[2])
-                self._is_shown = True
-            else:
-                self._advance(self._pop_inputs(next_input))
-                self._is_shown = False
+            first = answer.position
+
+        self._wait_for_pace(first.at)
+        if first == venue_timer:
+            self._announce(first.at)
+        elif first == strategy_timer:
+            self._ask_strategy(first.at)
+        elif answer is not None and first == answer.position:
+            heappop(self._answers)
+            if not is_night_after(answer.event, self._prices_end):  # a replay charges no night after its last price
+                self._write_journal([answer.event])
+        elif next_input is not None and first == _position(next_input):
+            self._journal_input(next_input)
         else:
-            self._advance([], first[0])
+            self._write_journal([], clock_at=first.at)
+
+    def _journal_input(self, event: Event) -> None:
+        """Journal the archive's next input, unless it is a price that the executor must see first."""
+        # A price may fill a working order, and that fill may belong before it in the journal. So the executor gets the
+        # price in one turn, and the journal in a later one.
+        has_working_orders = self._executor_progress.requests > 0
+        if has_working_orders and _position(event).rank == MARKET_RANK and not self._is_next_input_announced:
+            self._announce(event.observed_at, event)
+            self._is_next_input_announced = True
+        else:
+            self._write_journal(self._pop_inputs(_position(event)))
+            self._is_next_input_announced = False
 
     def _in_order(self, source: Archive) -> Iterator[Event]:
-        """Yield the archive's inputs in the order of a local replay. Texts end with the clock."""
-        texts = archived_inputs(source)
-        text = next(texts, None)
-        last = 0
+        """Yield the archive's prices and other inputs, such as news, merged in the order of a local replay."""
+        other_inputs = archived_inputs(source)
+        other_input = next(other_inputs, None)
+        last_price_at = 0
         for frame in source.frames():
             for row in range(len(frame)):
-                event = frame.event(row, "", 0)
-                while text is not None and (text.observed_at, _rank(text)) < (event.observed_at, MARKET_RANK):
-                    yield text
-                    text = next(texts, None)
-                yield event
-                last = event.observed_at
-        self._prices_end = last
-        while text is not None and text.observed_at <= self._end():
-            yield text
-            text = next(texts, None)
+                price = frame.event(row, "", 0)
+                while other_input is not None and _position(other_input) < Position(price.observed_at, MARKET_RANK):
+                    yield other_input
+                    other_input = next(other_inputs, None)
+                yield price
+                last_price_at = price.observed_at
 
-    def _end(self) -> int:
-        """Return how far the clock runs: to the first valuation of the book at or after the last price."""
+        # A replay's clock stops at the first equity mark after the last price, and later inputs are never read.
+        self._prices_end = last_price_at
+        while other_input is not None and other_input.observed_at <= self._last_mark_at():
+            yield other_input
+            other_input = next(other_inputs, None)
+
+    def _last_mark_at(self) -> int:
+        """Return how far the clock runs: to the first equity mark at or after the last price."""
         return -(-self._prices_end // self._mark_ns) * self._mark_ns
 
-    def _next_input(self) -> tuple[int, int, Event] | None:
-        """Return the archive's next input with its time and rank. Refused inputs are skipped."""
-        while self._consumed in self._arrived and self._arrived[self._consumed] is None:
-            del self._arrived[self._consumed]
-            self._consumed += 1
-        event = self._arrived.get(self._consumed)
-        return None if event is None else (event.observed_at, _rank(event), event)
+    def _next_input(self) -> Event | None:
+        """Drop the refused inputs that come next, and return the first other one; None if Kafka has returned none."""
+        while self._next_ordinal in self._inputs_by_ordinal and self._inputs_by_ordinal[self._next_ordinal] is None:
+            del self._inputs_by_ordinal[self._next_ordinal]
+            self._next_ordinal += 1
+        return self._inputs_by_ordinal.get(self._next_ordinal)
 
-    def _pop_inputs(self, first: tuple[int, int, Event]) -> list[Event]:
-        """Remove and return the next input; if no order is working, also market data of the same time."""
+    def _pop_inputs(self, position: Position) -> list[Event]:
+        """Remove and return the next input, which is at `position`, and those that can be journaled with it."""
+        # The prices of one moment go together, unless an order is working and the executor must see each one first.
+        takes_whole_moment = position.rank == MARKET_RANK and not self._is_next_input_announced
         events: list[Event] = []
-        following: tuple[int, int, Event] | None = first
-        while following is not None and following[:2] == first[:2]:
-            events.append(following[2])
-            del self._arrived[self._consumed]
-            self._consumed += 1
-            following = self._next_input()
-            if first[1] != MARKET_RANK or self._is_shown:
+        next_input = self._next_input()
+        while next_input is not None and _position(next_input) == position:
+            events.append(next_input)
+            del self._inputs_by_ordinal[self._next_ordinal]
+            self._next_ordinal += 1
+            next_input = self._next_input()
+            if not takes_whole_moment:
                 break
         return events
 
-    def _advance(self, events: list[Event], tick: int | None = None) -> None:
+    def _write_journal(self, events: list[Event], clock_at: int | None = None) -> None:
+        """Journal these events, then a clock event if `clock_at` is given, and pass all to the strategy's replica."""
         journal = self._journal
         name = self._name
-        entries = [journal.next_record(event, name) for event in events]
-        if tick == self._ticked_at:
-            journal.end_moment(name, entries)
-        elif tick is not None:
-            entries.append(journal.next_record(journal.clock_event(name, tick), name))
-            self._ticked_at = tick
-        journal.write(entries, self._refused)
+        records = [journal.next_record(event, name) for event in events]
+        if clock_at == self._ticked_at:  # a further decision at the same time needs a clock event with another id
+            journal.end_moment(name, records)
+        elif clock_at is not None:
+            records.append(journal.next_record(journal.clock_event(name, clock_at), name))
+            self._ticked_at = clock_at
+        journal.write(records, self._refused)
         self._refused.clear()
-        for answer in (answer for entry in entries for answer in self._strategy.follow(entry)):
-            self._checks += 1
-            heappush(self._answers, (answer.observed_at, TARGETS_RANK, self._checks, answer))
 
-    def _show(self, now: int, row: Event | None = None) -> None:
-        """Show the executor the time, and optionally a market event ahead of its entry. Nothing is journaled."""
-        self._shown += 1
-        shown = derived_id(self._name, PART, self._shown)
-        passed = processed(shown, self._name, self._journal.seqs[self._name], now, part=PART)
-        self._last_shown = passed.id
+        # The user's risk file may answer a record. Its answers wait for their turn like those from Kafka.
+        for record in records:
+            for risk_answer in self._strategy.follow(record):
+                self._risk_answer_count += 1
+                position = Position(risk_answer.observed_at, TARGETS_RANK)
+                heappush(self._answers, Answer(position, self._risk_answer_count, risk_answer))
+
+    def _announce(self, now: int, row: Event | None = None) -> None:
+        """Send the executor a time notice, optionally with a market event ahead of its record. Nothing is journaled."""
+        self._notice_count += 1
+        notice_id = derived_id(self._name, ROLE, self._notice_count)
+        time_notice = processed(notice_id, self._name, self._journal.seqs[self._name], now, part=ROLE)
+        self._last_notice_id = time_notice.id
         headers = [] if row is None else [(ROW, encode(row))]
-        produce(self._publisher, self._kafka.name(PROGRESS), passed, self._partition, *headers)
+        produce(self._publisher, self._kafka.name(PROGRESS), time_notice, self._partition, *headers)
         self._publisher.flush()
 
     def _wait_for_pace(self, now: int) -> None:
-        if self.pacer is not None and (self._horizon == NEVER or now > self._horizon):
-            self._horizon = self.pacer.horizon(now)
+        """If the user has set a speed, sleep until the wall clock has caught up with the archive's time `now`."""
+        if self.pacer is not None and (self._paced_until == NEVER or now > self._paced_until):
+            self._paced_until = self.pacer.horizon(now)
 
     # Kafka
 
     def _publish(self) -> None:
         """Publish up to `AHEAD` inputs of the archive in advance."""
-        while not self._is_exhausted and self._published - self._consumed < AHEAD:
-            event = next(self._archive, None)
+        while not self._is_archive_read and self._published_count - self._next_ordinal < AHEAD:
+            event = next(self._archive_inputs, None)
             if event is None:
-                self._is_exhausted = True
+                self._is_archive_read = True
                 break
             topic = self._kafka.name(TOPIC_OF[type(event)])
-            produce(self._publisher, topic, event, ANY_PARTITION, (ORDINAL, b"%d" % self._published))
-            self._published += 1
+            produce(self._publisher, topic, event, ANY_PARTITION, (ORDINAL, b"%d" % self._published_count))
+            self._published_count += 1
         self._publisher.poll(0)
 
-    def _await(self, done: Callable[[], bool], missing: str) -> None:
-        """Receive messages until `done`. Raises KafkaError if that takes too long."""
+    def _await(self, done: Callable[[], bool], failure: str) -> None:
+        """Receive messages until `done`. Raises KafkaError, with the text `failure`, if that takes too long."""
         end = time.monotonic() + TIMEOUT_S
         while not done():
             if time.monotonic() > end:
                 raise KafkaError(
-                    f"rehearsal of {self._name}: {missing} within {TIMEOUT_S:g} s; check that all parts are running"
+                    f"rehearsal of {self._name}: {failure} within {TIMEOUT_S:g} s; check that all parts are running"
                 )
             for message in self._reader.poll(POLL_S, AHEAD):
                 self._receive(message)
 
-    def _is_idle(self) -> bool:
-        """Return whether desk, gateway and executor have processed all entries, and all their results are here."""
+    def _are_results_complete(self) -> bool:
+        """Return whether desk, gateway and executor have processed all records, and all their results are here."""
         seq = self._journal.seqs[self._name]
         return (
-            self._desk.seq == seq
-            and self._executor.seq == seq
-            and self._executor.cause == self._last_shown
-            and len(self._questions) == self._answered + len(self._verdicts)
-            and len(self._asked) == self._desk.requests
-            and self._fills == self._executor.orders
+            self._desk_progress.seq == seq
+            and self._executor_progress.seq == seq
+            and self._executor_progress.cause == self._last_notice_id
+            and len(self._request_numbers) == self._answered_count + len(self._verdicts)
+            and len(self._question_ids) == self._desk_progress.requests
+            and self._fill_count == self._executor_progress.orders
         )
 
     def _receive(self, message: Message) -> None:
+        """Process a message from Kafka: a progress report, a question to the voters, or an input for the journal."""
         topic = self._reader.topic_of(message)
         value = message.value() or b""
         if topic == PROGRESS:
             self._update_progress(decode_trusted(value))
         elif topic == REQUESTS:
-            asked = cast("QuestionAsked", decode_trusted(value))
-            self._asked.add(asked.id)
-            for request in asked.requests():
-                self._questions.setdefault(request.id, len(self._questions))
+            # Each request to a voter is counted, because the journal must wait for all their verdicts.
+            question = cast("QuestionAsked", decode_trusted(value))
+            self._question_ids.add(question.id)
+            for request in question.requests():
+                self._request_numbers.setdefault(request.id, len(self._request_numbers))
         else:
             self._receive_input(topic, message)
 
     def _update_progress(self, progress: Event) -> None:
         if isinstance(progress, JournalProcessed) and progress.key == self._name:
-            self._desk = progress
+            self._desk_progress = progress
         elif isinstance(progress, JournalProcessed) and progress.key == snapshot_key(self._name):
-            self._executor = progress
+            self._executor_progress = progress
 
     def _receive_input(self, topic: str, message: Message) -> None:
-        place = cast("int", message.partition()), cast("int", message.offset())
-        self._journal.offsets.setdefault(topic, {})[str(place[0])] = place[1] + 1
-        accepted = self._intake.accept(RawRecord(topic, *place, 0, message.value()), LATEST_NS)
+        """Validate an input as the live sequencer does, and keep it until its turn. A refused one is a dead letter."""
+        partition = cast("int", message.partition())
+        offset = cast("int", message.offset())
+        self._journal.offsets.setdefault(topic, {})[str(partition)] = offset + 1
+
+        outcome = self._intake.accept(RawRecord(topic, partition, offset, 0, message.value()), LATEST_NS)
+        event = None
+        if isinstance(outcome, RecordRefused):
+            self._refused.append(outcome)
+        else:
+            event, _ = outcome
+
+        # Only the archive's inputs carry their number. The others are answers of the executor or the gateway.
         ordinal = header_of(message, ORDINAL)
-        if isinstance(accepted, RecordRefused):
-            self._refused.append(accepted)
         if ordinal is not None:
-            self._arrived[int(ordinal)] = None if isinstance(accepted, RecordRefused) else accepted[0]
-        elif not isinstance(accepted, RecordRefused):
-            self._queue_answer(accepted[0])
+            self._inputs_by_ordinal[int(ordinal)] = event
+        elif event is not None:
+            self._queue_answer(event)
 
     def _queue_answer(self, event: Event) -> None:
         """Queue a fill by its time and arrival. Keep a verdict until the next step, when its question has been read."""
         if TOPIC_OF[type(event)] == "verdicts":
             self._verdicts.append(cast("ModelEvent", event))
         else:
-            self._fills += 1
-            heappush(self._answers, (event.observed_at, _rank(event), self._fills, event))
+            self._fill_count += 1
+            heappush(self._answers, Answer(_position(event), self._fill_count, event))
 
 
-def _rank(event: Event) -> int:
-    topic = TOPIC_OF[type(event)]
-    return MARKET_RANK if topic in ("ticks", "bars") else RANK_OF[type(event)]
+def _position(event: Event) -> Position:
+    is_market_data = TOPIC_OF[type(event)] in ("ticks", "bars")
+    return Position(event.observed_at, MARKET_RANK if is_market_data else RANK_OF[type(event)])

@@ -1,6 +1,6 @@
 """Runs a book's strategy and risk file in a rehearsal, beside a replica of its desk.
 
-A live host answers every bar, and its answers take time. This one answers as a replay's does, so the logs are equal.
+A live strategy answers every bar, and its answers take time. This one answers as in a replay, so the logs are equal.
 """
 
 from collections.abc import Iterable
@@ -25,12 +25,12 @@ class RehearsalStrategy:
         self.closed: Closed = []
         """The bars of the present moment, which the strategy has yet to see."""
 
-    def follow(self, entry: Event) -> Iterable[Event]:
-        """Take the next entry, and return the risk file's answers."""
-        events = step(self.desk, entry)
-        if type(entry) not in MARKET_EVENTS:
-            return self.host.follow(entry, events)
-        self.closed += [(self.desk.instruments[entry.key], bar) for bar in self.desk.closed_bars]
+    def follow(self, record: Event) -> Iterable[Event]:
+        """Apply the next journal record to the replica, and return the risk file's answers."""
+        events = step(self.desk, record)
+        if type(record) not in MARKET_EVENTS:
+            return self.host.follow(record, events)
+        self.closed += [(self.desk.instruments[record.key], bar) for bar in self.desk.closed_bars]
         return ()
 
     def answer(self, now: int, journal: Journal) -> None:

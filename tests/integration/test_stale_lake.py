@@ -238,7 +238,7 @@ def test_a_book_that_only_the_lake_knows_is_restored_before_it_starts(
     for name, value in settings_of(kafka).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("QUORUM_KAFKA_REPLICAS", "1")  # or a notice about the single broker comes first
-    monkeypatch.setattr("quorum.streams.hosting.service.Service.run", lambda *_, **__: None)
+    monkeypatch.setattr("quorum.streams.hosting.kafka.KafkaProcess.run", lambda *_, **__: None)
     monkeypatch.setattr("quorum.streams.supervisor.restart_loop.tune_interpreter", lambda: None)
     Scene(kafka, tmp_path).archive(JOURNAL)
     delete_topics(kafka, [BOOKS, JOURNAL, PROGRESS])

@@ -92,13 +92,13 @@ def _settings(
     """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
     from quorum.cli.live.spending import UNCHANGED, agreed_start
     from quorum.strategies.runtime import check_live_code
-    from quorum.streams.hosting.process import keys_of
+    from quorum.streams.hosting.process import model_api_keys
     from quorum.streams.ops.changes import Start, start_of
 
     running = next(iter(process.registry.books), None)
     try:
         start = start_of(process.registry, file)
-        process.hide(keys_of([start.book]))
+        process.hide(model_api_keys([start.book]))
         start = agreed_start(start, yes=yes)
         if edits_of(event_log, process.registry, [start]):
             check_live_code(start.book)
@@ -106,7 +106,7 @@ def _settings(
     except QuorumError as error:
         if running is None:
             raise
-        process.hide(keys_of([running]))
+        process.hide(model_api_keys([running]))
         changes_of(event_log, process.registry, [running])  # another book may have taken its account
         add_feeds(running)
         tell(f"{UNCHANGED}: {error}")

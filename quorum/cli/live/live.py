@@ -34,7 +34,7 @@ from quorum.cli.venue.options import CannotWithdraw, Confirm
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.streams.hosting.service import Service
+    from quorum.streams.hosting.kafka import KafkaProcess
     from quorum.streams.ops import changes
 
 Books = Annotated[
@@ -132,33 +132,33 @@ def live(
     require_installed("kafka", models_of_books(files))
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.spending import agreed_restart
-    from quorum.streams.hosting.process import keys_of
-    from quorum.streams.hosting.service import Service
+    from quorum.streams.hosting.kafka import KafkaProcess
+    from quorum.streams.hosting.process import model_api_keys
     from quorum.streams.hosting.worker_process import ROLES
     from quorum.streams.supervisor.restart_loop import tune_interpreter
 
     tune_interpreter()
-    service = Service(name, "live", metrics_port, metrics_host, keys_of(files))
+    process = KafkaProcess(name, "live", metrics_port, metrics_host, model_api_keys(files))
     if alerts:
-        service.add_alerts(alerts)
+        process.add_alerts(alerts)
     if lake:
-        service.add_archiver(lake, every_s)
-    starts = [agreed_restart(each, yes=yes) for each in service.starts(files, lake)]
+        process.add_archiver(lake, every_s)
+    starts = [agreed_restart(each, yes=yes) for each in process.starts(files, lake)]
     starts = [each._replace(own_executor=executor == "none") for each in starts]
     running = [each.book for each in starts]
     if warm_up:
-        service.add_warm_up(warm_up, running)
+        process.add_warm_up(warm_up, running)
     if feeds:
-        add_feeds(service, running, feeds_file, url, yes=yes)
+        add_feeds(process, running, feeds_file, url, yes=yes)
     if executor == "all":
-        _add_executors(service, starts, AccountOptions("", url, confirm, cannot_withdraw))
+        _add_executors(process, starts, AccountOptions("", url, confirm, cannot_withdraw))
 
-    steps: list[Callable[[], None]] = [partial(_apply, service, starts, yes=yes or accept_edits)]
+    steps: list[Callable[[], None]] = [partial(_apply, process, starts, yes=yes or accept_edits)]
     if port is not None:
-        steps.append(add_page(service, port))
-    service.acts_as.append("operator")
+        steps.append(add_page(process, port))
+    process.acts_as.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor != "none"]
-    service.run(roles, start, *steps, processes=processes, books=running)
+    process.run(roles, start, *steps, processes=processes, books=running)
 
 
 def _check_options(ctx: typer.Context) -> None:
@@ -171,7 +171,7 @@ def _check_options(ctx: typer.Context) -> None:
         refuse_options(ctx, "a session without --lake", "every_s")
 
 
-def _add_executors(service: Service, starts: Sequence[changes.Start], options: AccountOptions) -> None:
+def _add_executors(process: KafkaProcess, starts: Sequence[changes.Start], options: AccountOptions) -> None:
     """Add the executor of each real account, once the user has confirmed it. Raises QuorumError."""
     from quorum.streams.hosting.embedded import capped_by_file
 
@@ -182,10 +182,10 @@ def _add_executors(service: Service, starts: Sequence[changes.Start], options: A
                 keys = confirmed_keys(book, options._replace(venue=venue))
             except QuorumError as error:
                 raise QuorumError(f"{error}; if another worker trades this account, add --executor paper") from None
-            service.add_executor(book, venue, options.url, keys, cannot_withdraw=options.cannot_withdraw)
+            process.add_executor(book, venue, options.url, keys, cannot_withdraw=options.cannot_withdraw)
 
 
-def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:
+def _apply(process: KafkaProcess, starts: Sequence[changes.Start], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from quorum.books.files import trust_books
     from quorum.cli.live.books import confirm_changes, edits_of
@@ -193,8 +193,8 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
 
-    event_log = service.event_log
-    registry = service.registry
+    event_log = process.event_log
+    registry = process.registry
     running = {book.name for book in registry.books}
     edits_of(event_log, registry, starts)
     confirm_changes([each.book for each in starts if changes_more_than_consent(each)], yes=yes)

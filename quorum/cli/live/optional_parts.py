@@ -37,7 +37,7 @@ def add_feeds(
     if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
         from quorum.testkit.venue.show import continued_market
 
-        given |= process.opened.enter_context(continued_market(books, ids, process.past))
+        given |= process.opened.enter_context(continued_market(books, ids, process.existing_log))
     plan = FeedPlan(given, url, priced_like)
     if lacking := plan.check(books, process.registry.books):
         tell(
@@ -59,5 +59,5 @@ def add_page(
 
     access = access_of(LOCAL, ())
     listener = process.opened.enter_context(listen_at(LOCAL, port))
-    process.parts["page"] = lambda: EmbeddedServer(process.event_log, access, listener, show)
+    process.services["page"] = lambda: EmbeddedServer(process.event_log, access, listener, show)
     return lambda: announce(access, LOCAL, listener.getsockname()[1])

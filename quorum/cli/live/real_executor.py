@@ -30,7 +30,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     """Run the executor of one account until a signal stops it."""
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import signing_secret
-    from quorum.streams.hosting.service import Service
+    from quorum.streams.hosting.kafka import KafkaProcess
     from quorum.streams.transports.kafka.access_errors import await_rights
     from quorum.streams.transports.kafka.admin import create_topics
     from quorum.streams.workers.executor.live_executor import await_venue, require_safe
@@ -40,11 +40,11 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     name = chosen(book, options.venue)
     credentials = confirmed_keys(book, options)
     secret = signing_secret(book.accounts[name], credentials)
-    service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
-    kafka = service.kafka
-    health = service.health
+    process = KafkaProcess(worker, f"{book.name}@{name}", port, host, credentials.secrets)
+    kafka = process.kafka
+    health = process.health
     clock = SteadyClock()
-    with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
+    with closing(open_venue(book, name, credentials, options.url, clock)) as venue, process.serving() as stopping:
         # Before the fencing, so that an executor with a wrong key or no network does not end one that works.
         if not await_venue(partial(require_safe, venue, cannot_withdraw=options.cannot_withdraw), health, stopping):
             return

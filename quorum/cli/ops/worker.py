@@ -17,7 +17,7 @@ from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
-    from quorum.streams.hosting.service import Service
+    from quorum.streams.hosting.kafka import KafkaProcess
 
 _OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw")
 _ONLY_FOR = {
@@ -94,7 +94,7 @@ def worker(
       quorum ops worker feed binance --feeds feeds.yaml
     """
     from quorum.books.files import inspect_book, load_book
-    from quorum.streams.hosting.service import Service, feed_service
+    from quorum.streams.hosting.kafka import KafkaProcess, feed_process
 
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
@@ -104,7 +104,9 @@ def worker(
         account = AccountOptions(venue, url, confirm, cannot_withdraw)
         execute(inspect_book(Path(subject), overrides), account, name, metrics_port, metrics_host)
     elif role == "feed" and _is_book(subject):
-        _feed_book(Service(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds, yes=yes)
+        _feed_book(
+            KafkaProcess(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds, yes=yes
+        )
     elif feeds:
         from quorum.cli.live.spending import agreed_feeds
         from quorum.connectors.feeds.settings import load_feeds
@@ -112,38 +114,38 @@ def worker(
         defined = load_feeds(feeds)
         chosen = {subject: defined[one_of(sorted(defined), subject, "feed")]}
         settings = agreed_feeds(chosen, yes=yes, is_required=True)[subject]
-        feed_service(subject, settings, name, metrics_port, metrics_host).run()
+        feed_process(subject, settings, name, metrics_port, metrics_host).run()
     elif role == "alerts":
-        Service(name, role, metrics_port, metrics_host).run_alerts(Path(subject))
+        KafkaProcess(name, role, metrics_port, metrics_host).run_alerts(Path(subject))
     else:
         if subject:
             _trust(Path(subject), overrides or [], role)
-        service = Service(name, role, metrics_port, metrics_host)
+        process = KafkaProcess(name, role, metrics_port, metrics_host)
         if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
-            service.add_processor(role, start, cap)
+            process.add_processor(role, start, cap)
         elif role == "archiver":
-            service.add_archiver(lake, every_s, tuple(topics or ()))
-        _run(service, role, start, processes if role == "desk" else 1)
+            process.add_archiver(lake, every_s, tuple(topics or ()))
+        _run(process, role, start, processes if role == "desk" else 1)
 
 
-def _feed_book(service: Service, book: Book, feeds: Path | None, *, yes: bool) -> None:
+def _feed_book(process: KafkaProcess, book: Book, feeds: Path | None, *, yes: bool) -> None:
     from quorum.cli.live.optional_parts import add_feeds
 
-    service.connect()
-    add_feeds(service, [book], feeds, yes=yes)
-    service.run()
+    process.connect()
+    add_feeds(process, [book], feeds, yes=yes)
+    process.run()
 
 
 def _is_book(subject: str) -> bool:
     return subject.endswith((".yaml", ".yml"))
 
 
-def _run(service: Service, role: str, start: Start, processes: int | None) -> None:
+def _run(process: KafkaProcess, role: str, start: Start, processes: int | None) -> None:
     from quorum.streams.hosting.worker_process import ROLES
     from quorum.streams.supervisor.restart_loop import tune_interpreter
 
     tune_interpreter()
-    service.run([each for each in ROLES if each == role], start, processes=processes)
+    process.run([each for each in ROLES if each == role], start, processes=processes)
 
 
 def check_options(ctx: typer.Context) -> None:

@@ -10,7 +10,7 @@ import yaml
 from quorum.books.files import load_book
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.streams.hosting.process import keys_of
+from quorum.streams.hosting.process import model_api_keys
 from tests.support.cli.commands import quorum, refusal
 from tests.support.pinned import pinned
 
@@ -128,10 +128,10 @@ def test_an_unused_model_needs_no_api_key(path: Path, monkeypatch: pytest.Monkey
     path.write_text(
         BOOK.replace("[words, big]", "[words, words2]").replace("models:\n", "models:\n  words2: {kind: trend}\n", 1)
     )
-    assert keys_of([load_book(path)]) == []
+    assert model_api_keys([load_book(path)]) == []
 
 
 def test_api_keys_of_models_are_collected_for_log_redaction(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OPENAI_API_KEY", "sk-test-0123456789")
     path.write_text(BOOK.replace('/v1"}', '/v1", usd_per_million_prompt_tokens: 0, usd_per_million_reply_tokens: 0}'))
-    assert keys_of([load_book(path)]) == ["sk-test-0123456789"]
+    assert model_api_keys([load_book(path)]) == ["sk-test-0123456789"]

@@ -16,8 +16,8 @@ from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError, ReplacedError, StoreError
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
-from quorum.schemas.topics import Role as User
-from quorum.streams.hosting.process import Process, keys_of
+from quorum.schemas.topics import Role as KafkaRole
+from quorum.streams.hosting.process import Process, model_api_keys
 from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from quorum.streams.workers.feeds.window_processor import WindowRole
 
 
-class Service(Process):
+class KafkaProcess(Process):
     """A long-running process whose event log is on Kafka."""
 
     def __init__(self, worker: str, default_name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
@@ -47,8 +47,8 @@ class Service(Process):
         self.kafka = kafka_from()
         self.worker = worker
         super().__init__(KafkaLog(self.kafka), worker or default_name, port, host, [self.kafka.password, *secrets])
-        self.acts_as: list[User] = []
-        """The Kafka roles whose rights its parts need."""
+        self.acts_as: list[KafkaRole] = []
+        """The Kafka roles whose rights its services need."""
         self._executors: dict[str, Callable[[threading.Event], None]] = {}
 
     def connect(self) -> None:
@@ -67,7 +67,9 @@ class Service(Process):
             _refuse_archived(self.kafka, registry, files, lake)
         self.event_log.admit(registry.unknown(files))
         starts = starts_of(self.event_log, registry, files)
-        self.hide(keys_of([each.book for each in starts if each.book != each.file]))
+
+        # Settings from the log may use other models than the files do, whose keys must stay out of the logs too.
+        self.hide(model_api_keys([start.book for start in starts if start.book != start.file]))
         return starts
 
     def run(
@@ -89,31 +91,41 @@ class Service(Process):
         from quorum.streams.supervisor.child_processes import Child, ChildJob
 
         admin.create_topics(self.kafka)
-        if not books:  # or else `starts` has decided
+        if not books:  # with books, `starts` has already checked the topics
             topic_check.refuse_first_start(self.kafka)
-        for step in prepare:
-            step()
+        for preparation in prepare:
+            preparation()
+
         with self, self.serving() as stopping:
-            if not await_rights(self.kafka, list(dict.fromkeys([*roles, *self.acts_as])), self.health, stopping):
-                return
+            kafka_roles = list(dict.fromkeys([*roles, *self.acts_as]))
+            if not await_rights(self.kafka, kafka_roles, self.health, stopping):
+                return  # stopped while it waited
+
             if processes is None:
                 self.registry.load()
-                processes = useful_processes(roles, len({x.name for x in (*self.registry.books, *books)}), cpu_count())
-            own, children = spread(roles, processes)
+                book_names = {book.name for book in (*self.registry.books, *books)}
+                processes = useful_processes(roles, len(book_names), cpu_count())
+            main_roles, children = spread(roles, processes)
+
+            # A child with a suffix repeats a role. Several desks then share the partitions, and one may get none.
             options: dict[str, Any] = {"start": start, "may_idle": any(suffix for _, suffix in children)}
-            for group, suffix in children:
-                work = partial(run_roles, self.kafka, group, name=self.worker and self.worker + suffix, **options)
-                job = ChildJob(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
-                self.parts[group[0] + suffix] = partial(Child, group[0] + suffix, job, self.health)
-            options |= {"name": self.worker, "extra_roles": self.parts}
+            for child_roles, suffix in children:
+                worker_name = self.worker + suffix if self.worker else ""
+                work = partial(run_roles, self.kafka, child_roles, name=worker_name, **options)
+                job = ChildJob(work, self._name, self._secrets, has_metrics=bool(self._health_port))
+                child_name = child_roles[0] + suffix
+                self.services[child_name] = partial(Child, child_name, job, self.health)
+
+            options |= {"name": self.worker, "extra_roles": self.services}
             freeze()  # a full collection of all modules would stop every role for over 100 ms
             with self._executing(stopping):
-                Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
+                Worker(self.kafka, self.registry, main_roles, self.health, **options).run(stopping)
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
         """Add the executor of the real account `name`, after checking that its API key and settings are safe.
 
         Raises VenueError if they are not. If the venue is down, the executor checks as soon as it is back.
+        `cannot_withdraw` is the operator's assurance that the key cannot withdraw funds.
         """
         from quorum.connectors.venues.adapter_choice import open_venue
         from quorum.connectors.venues.credentials import signing_secret
@@ -124,11 +136,13 @@ class Service(Process):
         clock = SteadyClock()
         secret = signing_secret(book.accounts[name], keys)
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, clock)))
-        check = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))  # it has to pass only once
-        outage_during(check)
+
+        # The check has to pass only once. Trying it now refuses an unsafe key before anything starts.
+        check_safety = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))
+        outage_during(check_safety)
 
         def execute(stop: threading.Event) -> None:
-            if await_venue(check, self.health, stop):
+            if await_venue(check_safety, self.health, stop):
                 VenueExecutor(self.kafka, book, name, venue, self.health, clock, secret).run(stop)
 
         self.acts_as.append("venue")
@@ -138,7 +152,8 @@ class Service(Process):
     def _executing(self, stopping: threading.Event) -> Iterator[None]:
         """Run the executors of real accounts during the block. A failure sets `stopping`, and is raised at the end.
 
-        One that another worker has replaced just ends, or the two would take the account from each other in turn.
+        An executor that another worker has replaced just ends. If it restarted, the two would take the account from
+        each other in turn.
         """
         failures: list[Exception] = []
 
@@ -153,14 +168,14 @@ class Service(Process):
 
         def wind_down(_: threading.Event) -> None:
             stopping.wait()
-            for stop in stops:  # at once, since they need the longest
+            for stop in executor_stops:  # as soon as the signal comes, since executors take longest to end
                 stop.set()
 
-        stops = [threading.Event() for _ in self._executors]
+        executor_stops = [threading.Event() for _ in self._executors]
         with Threads(END_S) as threads:
-            for (name, execute), stop in zip(self._executors.items(), stops, strict=True):
+            for (name, execute), stop in zip(self._executors.items(), executor_stops, strict=True):
                 threads.start(name, partial(work, name, execute), stop)
-            if stops:
+            if executor_stops:
                 Threads().start("wind-down", wind_down)
             yield
         if failures:
@@ -172,60 +187,66 @@ class Service(Process):
         from quorum.streams.workers.alerts.alerting import PROBE_S
 
         self.add_alerts(routes)
-        deliver = self.parts["alerts"]
+        build_alerts_service = self.services["alerts"]
 
         def try_kafka() -> bool:
+            """Return whether the wait is over: Kafka has answered, or the process is stopping."""
             try:
                 admin.create_topics(self.kafka)
                 await_rights(self.kafka, self.acts_as, self.health, stopping)
-            except KafkaError as error:  # no failure of this part: the worker must stay healthy to report it
+            except KafkaError as error:  # no failure of this process: the worker must stay healthy to report it
                 getLogger("quorum.alerts").warning("waiting for Kafka", extra={"error": str(error)})
                 return stopping.wait(PROBE_S)
             return True
 
         await_kafka = cache(partial(wait_until, try_kafka, inf))
 
-        def deliver_when_ready() -> WorkerService:
+        def build_when_kafka_is_up() -> WorkerService:
             await_kafka()
-            return deliver()
+            return build_alerts_service()
 
-        self.parts["alerts"] = deliver_when_ready
+        self.services["alerts"] = build_when_kafka_is_up
         with self.serving() as stopping:
-            Worker(self.kafka, self.registry, (), self.health, extra_roles=self.parts).run(stopping)
+            Worker(self.kafka, self.registry, (), self.health, extra_roles=self.services).run(stopping)
 
     def add_alerts(self, path: Path) -> None:
-        """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
+        """Add the services that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
         from quorum.streams.workers.alerts.worker import alerts_role, kafka_sentinel
 
-        dispatch = self.dispatch_of(path)
+        dispatch = self.load_dispatch(path)
+        # A chat bot sends the user's replies as commands, which takes an operator's rights.
         self.acts_as += ["alerts", "operator"] if dispatch.routes.bots else ["alerts"]
+
+        # The sentinel reports an outage of Kafka itself, which no event on Kafka could.
         sentinel = kafka_sentinel(self.kafka, dispatch)
         self.health.probe("sentinel", lambda: sentinel.reason)
-        self.parts["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)
-        self.parts["sentinel"] = lambda: sentinel
+        self.services["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)
+        self.services["sentinel"] = lambda: sentinel
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
+        """Add the feeds of the books, and ask for the Kafka rights to write the topics that they publish to."""
         from quorum.streams.workers.feeds.feed_kinds import open_feed
 
         super().add_feeds(books, plan)
-        topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
+        feeds = [open_feed(name, settings) for name, settings in plan.feeds(books).items()]
+        topics = [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
         self.acts_as += ["operator", *feed_roles(topics)]
-        self.parts["registry"] = lambda: self.registry
+        self.services["registry"] = lambda: self.registry
 
     def add_archiver(self, lake: str, every_s: float, topics: tuple[str, ...] = ()) -> None:
-        """Add the part that copies these topics, or all, to a lake."""
+        """Add the service that copies these topics, or all, to a lake."""
         from quorum.connectors.store.opening import open_store
         from quorum.lake.archiving.archiver import Archiver
 
         self.acts_as.append("archiver")
-        self.parts["archiver"] = lambda: Archiver(
+        self.services["archiver"] = lambda: Archiver(
             self.kafka, open_store(lake), health=self.health, topics=topics, every_s=every_s, worker=self.worker
         )
 
     def add_processor(
         self, role: WindowRole, start: Literal["earliest", "latest"], per_day_usd: Decimal | None
     ) -> None:
-        """Add the part that builds bars or measures sentiment; with a spending cap, also by Amazon Comprehend."""
+        """Add the service that builds bars or measures sentiment; with a spending cap, also by Amazon Comprehend."""
         from quorum.streams.hosting.agent_services import WindowService
         from quorum.streams.workers.feeds.comprehend import comprehend_windows
 
@@ -235,21 +256,21 @@ class Service(Process):
 
             windows = partial(comprehend_windows, self.kafka, Comprehend(), per_day_usd)
         self.acts_as.append(role)
-        self.parts[role] = lambda: WindowService(self.kafka, role, worker=self.worker, start=start, windows=windows)
+        self.services[role] = lambda: WindowService(self.kafka, role, worker=self.worker, start=start, windows=windows)
 
 
-def feed_service(name: str, settings: Kind, worker: str, port: int, host: str) -> Service:
-    """Build the `Service` that runs only the feed `name`. `host` and `port` are for its health pages."""
+def feed_process(name: str, settings: Kind, worker: str, port: int, host: str) -> KafkaProcess:
+    """Build the `KafkaProcess` that runs only the feed `name`. `host` and `port` are for its health pages."""
     from quorum.streams.workers.feeds.feed_kinds import open_feed
     from quorum.streams.workers.feeds.feed_runner import FeedRunner
 
     feed = open_feed(name, settings)
-    service = Service(worker, f"feed-{name}", port, host, secrets_of(settings))
-    service.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
-    service.parts[f"feed {name}"] = lambda: FeedRunner(
-        service.event_log, name, feed, service.health, stale_s=settings.stale_s
+    process = KafkaProcess(worker, f"feed-{name}", port, host, secrets_of(settings))
+    process.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
+    process.services[f"feed {name}"] = lambda: FeedRunner(
+        process.event_log, name, feed, process.health, stale_s=settings.stale_s
     )
-    return service
+    return process
 
 
 def _refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lake: str) -> None:

@@ -50,7 +50,7 @@ def grow(kafka: Kafka, count: int, *topics: str) -> None:
     cluster = Cluster(kafka)
     for answer in cluster.admin.create_partitions([NewPartitions(kafka.name(each), count) for each in topics]).values():
         answer.result()
-    wait_for(lambda: cluster.partitions()[0].items() >= {(kafka.name(each), count) for each in topics})
+    wait_for(lambda: cluster.partition_counts().items() >= {(kafka.name(each), count) for each in topics})
     bounds_of(kafka, [(topic, n) for topic in topics for n in range(count)], PATIENCE_S)
 
 

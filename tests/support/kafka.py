@@ -67,7 +67,7 @@ def create_topics_of(kafka: Kafka, roles: Collection[str]) -> None:
     new = [NewTopic(plan.name, plan.partitions, 1, config=plan.config) for plan in plans]
     for answer in cluster.admin.create_topics(new, operation_timeout=PATIENCE_S).values():
         answer.result()
-    wait_for(lambda: {(plan.name, plan.partitions) for plan in plans} <= cluster.partitions()[0].items())
+    wait_for(lambda: {(plan.name, plan.partitions) for plan in plans} <= cluster.partition_counts().items())
     bounds_of(kafka, partitions_of(topic.name for topic in topics), PATIENCE_S)
 
 

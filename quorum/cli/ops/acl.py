@@ -75,7 +75,7 @@ def acl(
     if not apply:
         refuse_options(ctx, "a check without --apply", "yes")
     brokers = Cluster(kafka)
-    topics = [kafka.name(topic.name) for topic in brokers.missing(brokers.partitions()[0])]
+    topics = [kafka.name(topic.name) for topic in brokers.topics_to_create(brokers.partition_counts())]
     found = compare(kafka, users)
     say(*difference_lines(topics, found))
     has_changes = bool(topics or found.missing or found.extra)

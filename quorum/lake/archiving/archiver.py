@@ -120,7 +120,7 @@ class Archiver(WorkerService):
         """Return its name in the group. A known name gets its old partitions back, without any added meanwhile."""
         if not self._worker:
             return ""
-        counts, _ = Cluster(self._kafka).partitions()
+        counts = Cluster(self._kafka).partition_counts()
         return f"{self._worker}-{sum(counts.get(name, 0) for name in self._topics)}"
 
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:

@@ -160,7 +160,7 @@ def _abort_transactions(kafka: Kafka) -> None:
     Kafka would do so up to 30 s later, and write the marker into the new topic, where it takes a record's offset.
     """
     cluster = Cluster(kafka)
-    missing = {topic.name for topic in cluster.missing(cluster.partitions()[0])}
+    missing = {topic.name for topic in cluster.topics_to_create(cluster.partition_counts())}
     if JOURNAL in missing and len(missing) < len(PARTITIONS_OF):  # a new namespace has had no sequencer
         ids = [transactional_id(n, number) for n in range(PARTITIONS_OF[JOURNAL]) for number in range(PRODUCERS)]
         try:

@@ -184,7 +184,7 @@ def _grants_admin(rule: AclBinding) -> bool:
 def _current_rules(kafka: Kafka) -> list[AclBinding]:
     """Return all rules of the cluster. Raises KafkaError if it has no authorizer or this user may not read them."""
     cluster = Cluster(kafka)
-    cluster.partitions()  # raises a readable error if the connection fails
+    cluster.metadata()  # raises a readable error if the connection fails
     try:
         described = cluster.admin.describe_cluster(
             include_authorized_operations=True, request_timeout=REQUEST_TIMEOUT_S

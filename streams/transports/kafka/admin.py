@@ -38,11 +38,13 @@ def create_topics(kafka: Kafka) -> list[str]:
     assigned to.
     """
     cluster = Cluster(kafka)
-    partition_counts, broker_count = cluster.partitions()
+    metadata = cluster.metadata()
+    broker_count = len(metadata.brokers)
+    partition_counts = {name: len(topic.partitions) for name, topic in metadata.topics.items()}
     _require_enough_partitions(kafka, partition_counts)
 
     created: list[str] = []
-    if missing_topics := cluster.missing(partition_counts):
+    if missing_topics := cluster.topics_to_create(partition_counts):
         replicas = _choose_replica_count(kafka, cluster, broker_count, kafka.name(missing_topics[0].name))
         plans = [plan_topic(kafka, topic, replicas) for topic in missing_topics]
         requests = [NewTopic(plan.name, plan.partitions, replicas, config=plan.config) for plan in plans]
@@ -50,10 +52,10 @@ def create_topics(kafka: Kafka) -> list[str]:
         for name, answer in answers.items():
             if _confirm_topic_change(kafka, cluster, "create", name, answer):
                 created.append(name)
-        cluster.await_change("topics", lambda: all(map(_partition_counts(cluster).get, answers)))
+        cluster.await_change("topics", lambda: all(map(cluster.partition_counts().get, answers)))
 
         # Another worker may have created some of them meanwhile.
-        partition_counts = _partition_counts(cluster)
+        partition_counts = cluster.partition_counts()
         _require_enough_partitions(kafka, partition_counts)
 
     _await_leaders(kafka, partition_counts)
@@ -86,7 +88,7 @@ def _choose_replica_count(kafka: Kafka, cluster: Cluster, live_broker_count: int
 def add_partitions(kafka: Kafka, partition_ids: Iterable[PartitionId]) -> None:
     """Enlarge existing topics until they have these partitions. Raises KafkaError if the brokers refuse."""
     cluster = Cluster(kafka)
-    current_counts = _partition_counts(cluster)
+    current_counts = cluster.partition_counts()
     new_counts: dict[str, int] = {}
     for topic, partition in sorted(partition_ids):
         if partition >= current_counts[kafka.name(topic)]:
@@ -98,7 +100,7 @@ def add_partitions(kafka: Kafka, partition_ids: Iterable[PartitionId]) -> None:
     requests = [NewPartitions(name, count) for name, count in count_by_name.items()]
     for name, answer in cluster.admin.create_partitions(requests, operation_timeout=CHANGE_TIMEOUT_S).items():
         cluster.confirm(f"raise topic {name} to {count_by_name[name]} partitions", answer)
-    cluster.await_change("topics", lambda: count_by_name.items() <= _partition_counts(cluster).items())
+    cluster.await_change("topics", lambda: count_by_name.items() <= cluster.partition_counts().items())
 
     # Only a leader answers a request for offsets, so this waits until each partition has one.
     all_partitions = [(topic, partition) for topic, count in new_counts.items() for partition in range(count)]
@@ -113,12 +115,12 @@ def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[s
     if not kafka.namespace:
         raise KafkaError("live topics, which have no namespace, are never deleted; set a namespace")
     cluster = Cluster(kafka)
-    existing = _partition_counts(cluster)
+    existing = cluster.partition_counts()
     deleted = [name for name in map(kafka.name, topics) if name in existing]
     if deleted:
         for name, answer in cluster.admin.delete_topics(deleted, operation_timeout=CHANGE_TIMEOUT_S).items():
             _confirm_topic_change(kafka, cluster, "delete", name, answer)
-        cluster.await_change("topics", lambda: _partition_counts(cluster).keys().isdisjoint(deleted))
+        cluster.await_change("topics", lambda: cluster.partition_counts().keys().isdisjoint(deleted))
     return deleted
 
 

@@ -146,10 +146,9 @@ class Cluster:
         error_codes = self.repeat_until_expected(request, lambda codes: TOPIC_ABSENT not in codes.values())
         return [name for name, code in error_codes.items() if code == TOPIC_ABSENT]
 
-    def partitions(self) -> tuple[dict[str, int], int]:
-        """Return the number of partitions of each topic, and the number of brokers."""
-        metadata = self.metadata()
-        return {name: len(topic.partitions) for name, topic in metadata.topics.items()}, len(metadata.brokers)
+    def partition_counts(self) -> dict[str, int]:
+        """Return the number of partitions of each existing topic, by its name on the cluster. Raises KafkaError."""
+        return {name: len(topic.partitions) for name, topic in self.metadata().topics.items()}
 
     def metadata(self) -> ClusterMetadata:
         """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
@@ -165,7 +164,7 @@ class Cluster:
                 "or check QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
             ) from None
 
-    def missing(self, existing: Container[str]) -> list[Topic]:
+    def topics_to_create(self, existing: Container[str]) -> list[Topic]:
         """Return Quorum's topics whose cluster names are not in `existing`, except those that this user may not see."""
         unlisted = {self._kafka.name(topic.name): topic for topic in TOPICS}
         unlisted = {name: topic for name, topic in unlisted.items() if name not in existing}

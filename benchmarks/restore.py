@@ -25,7 +25,7 @@ from quorum.schemas.events.execution import OrderAccepted
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 
@@ -69,7 +69,7 @@ def measure(bootstrap: str, topic: str, count: int) -> float:
         began = time.monotonic()
         restore(kafka, store)
         seconds = time.monotonic() - began
-        if [*map(record_of, read_back(kafka, topic, PARTITION, 0))] != records:
+        if [*map(record_of, read_partition(kafka, topic, PARTITION, 0))] != records:
             raise SystemExit(f"the restored records of {topic} differ from the lake's")
     return seconds
 

@@ -25,11 +25,11 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     TIMEOUT_S,
     Reader,
-    newest_position,
+    newest_checkpoint,
     offset_at,
-    read_back,
     read_blocks_backwards,
     read_journal,
+    read_partition,
 )
 from quorum.streams.transports.kafka.records import events_of, heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -85,7 +85,7 @@ class KafkaLog(EventLog):
 
         # A book that has run may go on: refusing it would leave its positions without their exits.
         for book in books:
-            if book not in newest_position(self.kafka, partition_of(book)).seqs:
+            if book not in newest_checkpoint(self.kafka, partition_of(book)).seqs:
                 findings.refuse(f"the new book {book}")
 
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> KafkaPublisher:
@@ -128,17 +128,17 @@ class KafkaLog(EventLog):
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
-            for message in read_back(self.kafka, *partition_id, 0):
+            for message in read_partition(self.kafka, *partition_id, 0):
                 yield from _events_in([message], topic, book)
 
     def inputs(self) -> Iterator[RawRecord]:
         bounds = bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED))
         for (topic, partition), (start, end) in bounds.items():
-            for message in read_back(self.kafka, topic, partition, start, end, known_end=end):
+            for message in read_partition(self.kafka, topic, partition, start, end, known_end=end):
                 yield RawRecord(topic, partition, message.offset() or 0, _written_ms(message), message.value())
 
     def inputs_read(self, book: str) -> dict[PartitionId, int]:
-        return newest_position(self.kafka, partition_of(book)).by_partition()
+        return newest_checkpoint(self.kafka, partition_of(book)).by_partition()
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):

@@ -177,7 +177,7 @@ def _activities_on(address: str, book: str) -> Iterator[Activity]:
     if not _has_books(address):
         yield Activity.ABSENT
         return
-    from quorum.streams.transports.kafka.reading import newest_position
+    from quorum.streams.transports.kafka.reading import newest_checkpoint
     from quorum.streams.transports.kafka.settings import partition_of
     from quorum.streams.workers.sequencer.registry import loaded_registry
 
@@ -189,7 +189,7 @@ def _activities_on(address: str, book: str) -> Iterator[Activity]:
 
     # A book whose settings are lost or unreadable still has its journal, and still takes a kill.
     is_listed = any(settings.name == book for settings in registry.books)
-    if not is_listed and book not in newest_position(event_log.kafka, partition_of(book)).seqs:
+    if not is_listed and book not in newest_checkpoint(event_log.kafka, partition_of(book)).seqs:
         yield Activity.ABSENT
         return
 

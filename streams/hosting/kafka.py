@@ -27,7 +27,7 @@ from quorum.streams.transports.kafka import admin, topic_check
 from quorum.streams.transports.kafka.access_errors import await_rights
 from quorum.streams.transports.kafka.cluster import wait_until
 from quorum.streams.transports.kafka.permissions import feed_roles
-from quorum.streams.transports.kafka.reading import newest_position
+from quorum.streams.transports.kafka.reading import newest_checkpoint
 from quorum.streams.transports.kafka.settings import Kafka, kafka_from, partition_of
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
@@ -279,7 +279,7 @@ def _refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], la
     Such a book would start from scratch, and its new records would prevent a restore from the lake.
     """
     for name in registry.unknown(files):
-        is_new = name not in newest_position(kafka, partition_of(name)).seqs
+        is_new = name not in newest_checkpoint(kafka, partition_of(name)).seqs
         with suppress(StoreError):  # trading does not wait for a lake; the archiver reports it
             if is_new and name in open_store(lake).folders(f"{JOURNAL}/"):
                 raise BookError(

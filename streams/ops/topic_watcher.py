@@ -40,7 +40,7 @@ from quorum.streams.transports.kafka.blocked_partitions import (
 )
 from quorum.streams.transports.kafka.cluster import Cluster, missing_topics_message
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
-from quorum.streams.transports.kafka.reading import Reader, offset_at, read_back
+from quorum.streams.transports.kafka.reading import Reader, offset_at, read_partition
 from quorum.streams.transports.kafka.records import (
     checkpoint_of,
     header_of,
@@ -247,7 +247,7 @@ class KafkaFollower(TimelineFollower):
                 starts[topic, n] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
         skipped = {}
         for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
-            positions = (checkpoint_of(each) for each in read_back(kafka, JOURNAL, n, starts[JOURNAL, n]))
+            positions = (checkpoint_of(each) for each in read_partition(kafka, JOURNAL, n, starts[JOURNAL, n]))
             skipped[n] = next(filter(None, positions), SequencerCheckpoint())
         return starts, skipped
 
@@ -256,7 +256,7 @@ class KafkaFollower(TimelineFollower):
         inputs: dict[str, list[Event]] = defaultdict(list)
         for topic, n in current_partitions(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
             if any(position.offsets.get(topic, {}).get(str(n)) for position in skipped.values()):
-                for message in read_back(self._kafka, topic, n, 0):
+                for message in read_partition(self._kafka, topic, n, 0):
                     event = read_trusted(message, Event)
                     if event is None or not self.overview.trusts(topic, event):
                         continue

@@ -24,7 +24,7 @@ from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.streams.ops.command_signing import public_key
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.alerts.chat_listener import REPEATED
@@ -64,7 +64,7 @@ def start_alerts(session: Session, routes: str) -> Any:
 
 
 def events_on(kafka: Kafka, topic: str) -> list[Event | None]:
-    return [read_trusted(message, Event) for message in read_back(kafka, topic, 0, 0)]
+    return [read_trusted(message, Event) for message in read_partition(kafka, topic, 0, 0)]
 
 
 @pytest.mark.nightly

@@ -42,7 +42,7 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import DEAD_LETTERS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.raw_records import MAX_PAYLOAD_BYTES
 from quorum.streams.workers.sequencer.intake import TIMELESS
@@ -143,7 +143,7 @@ def wait_for_letters(session: Session, count: int) -> list[RecordRefused]:
     def have_arrived() -> bool:
         letters[:] = [
             letter
-            for message in read_back(session.kafka, DEAD_LETTERS, 0, 0)
+            for message in read_partition(session.kafka, DEAD_LETTERS, 0, 0)
             if isinstance(letter := decode(message.value() or b""), RecordRefused)
         ]
         return len(letters) >= count

@@ -23,7 +23,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.integration.releases import other_release
 from tests.support.integration.session import ROOT, Session, sample_events, write_live_book
@@ -43,7 +43,9 @@ def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
 
 def entries(kafka: Kafka, book: str) -> int:
     """Count the orders that may open a position."""
-    orders = [decode_trusted(message.value() or b"") for message in read_back(kafka, ORDERS, partition_of(book), 0)]
+    orders = [
+        decode_trusted(message.value() or b"") for message in read_partition(kafka, ORDERS, partition_of(book), 0)
+    ]
     return sum(isinstance(order, OrderRequested) and not order.reduce_only for order in orders)
 
 

@@ -16,7 +16,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.transports.kafka.reading import newest_progress, read_back
+from quorum.streams.transports.kafka.reading import newest_progress, read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.sequencer.clock import SteadyClock
@@ -63,7 +63,7 @@ def sequencing(kafka: Kafka, wall_clock: WallClock) -> Iterator[Sequencer]:
 def journal(kafka: Kafka) -> list[Event]:
     return [
         decode_trusted(line)
-        for message in read_back(kafka, JOURNAL, PARTITION, 0)
+        for message in read_partition(kafka, JOURNAL, PARTITION, 0)
         for line in unpack(message.value() or b"")
     ]
 

@@ -18,7 +18,7 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.testkit.conformance.player import ConformanceSettings
 from quorum.testkit.conformance.requirements import judge
@@ -62,7 +62,9 @@ def book(tmp_path: Path) -> Path:
 @pytest.mark.nightly
 def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> None:
     assert not_shown(kafka, book, [*QUORUM, "ops", "worker", "executor"]) == set()
-    answers = [decode(message.value() or b"") for message in read_back(kafka, "paper-fills", partition_of("kit"), 0)]
+    answers = [
+        decode(message.value() or b"") for message in read_partition(kafka, "paper-fills", partition_of("kit"), 0)
+    ]
     parts = Counter(reply.order for reply in answers if isinstance(reply, OrderFilled))
     assert max(parts.values()) > 1, "the play shows partial fills"
 
@@ -89,7 +91,7 @@ def test_the_examples_refuse_a_book_with_a_real_account(kafka: Kafka, tmp_path: 
         [*run, "real"], cwd=ROOT, env=environment, capture_output=True, timeout=PATIENCE_S, check=False
     )
     assert (ended.returncode, b"real has a real account" in ended.stderr) == (1, True), ended.stderr
-    assert not list(read_back(kafka, "paper-fills", partition_of("real"), 0))
+    assert not list(read_partition(kafka, "paper-fills", partition_of("real"), 0))
 
 
 @pytest.mark.nightly

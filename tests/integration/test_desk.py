@@ -21,7 +21,7 @@ from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
@@ -111,13 +111,13 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
     last = publish(kafka, HISTORY, 8)
     publisher = KafkaPublisher(kafka)
-    records = [JournalFrame.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
+    records = [JournalFrame.of(message) for message in read_partition(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
     decide_on(desk, records[:10])
     decide_on(desk, records[10:])
     assert outputs(kafka) == by_topic(expected())
     publisher.confirm()
-    reported = [decode_trusted(message.value() or b"").seq for message in read_back(kafka, PROGRESS, PARTITION, 0)]
+    reported = [decode_trusted(message.value() or b"").seq for message in read_partition(kafka, PROGRESS, PARTITION, 0)]
     assert reported == [last[9], last[-1]]
     process_all(kafka, 5)
     assert duplicates(outputs(kafka)) == 0
@@ -138,7 +138,7 @@ def test_a_restarted_desk_resends_nothing_covered_by_its_progress(kafka: Kafka) 
 def test_a_desk_resends_all_outputs_if_the_progress_record_differs(kafka: Kafka, other: str) -> None:
     publish(kafka, HISTORY, 4)
     process_all(kafka)
-    (*_, newest) = read_back(kafka, PROGRESS, PARTITION, 0)
+    (*_, newest) = read_partition(kafka, PROGRESS, PARTITION, 0)
     progress = decode_trusted(newest.value() or b"")
     assert isinstance(progress, JournalProcessed)
     odd: dict[str, dict[str, Any]] = {
@@ -191,13 +191,13 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
     producer = process_all(kafka).snapshots._producer
     assert producer is not None
     assert not producer.flush(PATIENCE_S)  # the desk does not wait for snapshots
-    saved = [message.value() for message in read_back(kafka, SNAPSHOTS, PARTITION, 0)]
+    saved = [message.value() for message in read_partition(kafka, SNAPSHOTS, PARTITION, 0)]
     assert len(saved) > len(last) // 2
     reads: list[tuple[str, int]] = []
 
     def record_reads(kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None) -> object:
         reads.append((topic, start))
-        return read_back(kafka, topic, partition, start, end)
+        return read_partition(kafka, topic, partition, start, end)
 
     monkeypatch.setattr("quorum.streams.workers.desk.recovery.read_back", record_reads)
     assert process_all(kafka).next_offset == len(last)
@@ -214,7 +214,7 @@ def test_a_round_of_snapshots_reaches_every_book_a_few_at_a_time(kafka: Kafka, m
     for offset in range(2):
         decide_on(desk, [JournalFrame(PARTITION, offset, b"", frame_headers(SequencerCheckpoint(), 0))])
     desk.snapshots.finish()
-    assert [(each.key() or b"").decode() for each in read_back(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
+    assert [(each.key() or b"").decode() for each in read_partition(kafka, SNAPSHOTS, PARTITION, 0)] == sorted(names)
 
 
 def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
@@ -228,7 +228,7 @@ def test_a_new_desk_does_not_restart_a_retired_book(kafka: Kafka) -> None:
     last = publish(kafka, HISTORY, 1)
     desk = process_all(kafka, start=len(last))
     assert desk.runners.keys() == {HISTORY.book.name}
-    assert list(read_back(kafka, BOOKS, PARTITION, 0)) == []
+    assert list(read_partition(kafka, BOOKS, PARTITION, 0)) == []
 
 
 def test_a_desk_that_regains_a_partition_takes_over_its_new_books(kafka: Kafka) -> None:

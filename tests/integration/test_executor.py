@@ -18,7 +18,7 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.execution import OrderAccepted
 from quorum.schemas.topics import ACCOUNTS, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.integration.executor import canonical, fills, publish, recreate_topic, running, wait_for_fills
@@ -179,7 +179,7 @@ def test_falls_back_to_the_previous_snapshot_if_the_newest_is_damaged(kafka: Kaf
     publish(kafka, history, Random(5))
     with running(PaperExecutor(kafka, partition, [history.book])):
         wait_for_fills(kafka, partition, len(history.answers))
-    (*_, newest) = read_back(kafka, ACCOUNTS, partition, 0)
+    (*_, newest) = read_partition(kafka, ACCOUNTS, partition, 0)
     saved = decode(newest.value() or b"")
     torn = encode(structs.replace(saved, state=b"torn"))
     producer = Producer(kafka.producer())
@@ -206,9 +206,9 @@ def test_a_late_snapshot_of_a_replaced_executor_repeats_no_fills(
         with running(PaperExecutor(kafka, partition, [history.book])) as ended:
             wait_for_fills(kafka, partition, len(history.answers))
         assert not ended
-        saved = len(list(read_back(kafka, ACCOUNTS, partition, 0)))
+        saved = len(list(read_partition(kafka, ACCOUNTS, partition, 0)))
     assert not ended_late
-    assert len(list(read_back(kafka, ACCOUNTS, partition, 0))) > saved, "its state is the newest"
+    assert len(list(read_partition(kafka, ACCOUNTS, partition, 0))) > saved, "its state is the newest"
     with running(PaperExecutor(kafka, partition, [history.book])) as ended:
         time.sleep(3)
     assert not ended

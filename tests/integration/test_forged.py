@@ -18,7 +18,7 @@ from quorum.schemas.topics import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS,
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.command_signing import public_key
 from quorum.streams.transports.kafka import reading
-from quorum.streams.transports.kafka.reading import newest_position, read_back
+from quorum.streams.transports.kafka.reading import newest_checkpoint, read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer import inputs
@@ -38,7 +38,7 @@ GARBAGE = (b"", b"\x00\xff", b"{}", b'{"type":"Unheard"}', b"[" * 100_000, encod
 
 
 def alerts(kafka: Kafka) -> list[AlertRaised]:
-    events = [decode_trusted(message.value() or b"") for message in read_back(kafka, "alerts", 0, 0)]
+    events = [decode_trusted(message.value() or b"") for message in read_partition(kafka, "alerts", 0, 0)]
     return [event for event in events if isinstance(event, AlertRaised)]
 
 
@@ -49,7 +49,7 @@ def test_a_desk_skips_forged_journal_records_and_keeps_them_as_dead_letters(kafk
     forge(kafka, JOURNAL, PARTITION, *foreign)
     process_all(kafka)
     assert outputs(kafka) == by_topic(expected())
-    letters = [decode_trusted(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
+    letters = [decode_trusted(message.value() or b"") for message in read_partition(kafka, DEAD_LETTERS, 0, 0)]
     assert {letter.payload for letter in letters if isinstance(letter, RecordRefused)} >= set(foreign[1:5])
 
 
@@ -108,7 +108,7 @@ def test_a_writer_of_dead_letters_cannot_fence_the_sequencer(kafka: Kafka) -> No
         for offset in range(1, 5):
             journal.offsets = {"ticks": {"0": offset}}
             journal.write([], [sparse(RecordRefused)])
-    wait_for(lambda: newest_position(kafka, 0).offsets == {"ticks": {"0": 4}})
+    wait_for(lambda: newest_checkpoint(kafka, 0).offsets == {"ticks": {"0": 4}})
 
 
 def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import JOURNAL, TOPICS
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import LOST_HEADERS, headers_in
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
@@ -37,7 +37,7 @@ def test_every_batch_that_the_broker_stores_can_be_read(kafka: Kafka) -> None:
         stored = [packing for packing in PACKINGS if producer.send(kafka.name("ticks"), 0, sent, packing)]
         assert not producer.send(kafka.name("ticks"), 0, [Raw(bytes(5_000_000))], "zstd"), "it expands beyond the limit"
     assert {"padded lz4", "snappy in two parts", "gzip in two parts"} <= set(stored)
-    messages = list(read_back(kafka, "ticks", 0, 0))
+    messages = list(read_partition(kafka, "ticks", 0, 0))
     assert [each.value() for each in messages] == [each.value for each in sent] * len(stored)
     for _ in ("fresh", "kept by the client"):
         assert headers_in(messages[:2]) == [[("name", b"1")], LOST_HEADERS]

@@ -19,7 +19,7 @@ from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import unpack
@@ -85,7 +85,9 @@ def produce_journal(kafka: Kafka) -> None:
 def held(kafka: Kafka, topic: str, partition: int) -> list[KafkaRecord]:
     return [
         record_of(message)
-        for message in read_back(kafka, topic, partition, bounds_of(kafka, [(topic, partition)])[topic, partition][0])
+        for message in read_partition(
+            kafka, topic, partition, bounds_of(kafka, [(topic, partition)])[topic, partition][0]
+        )
     ]
 
 

@@ -12,7 +12,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFi
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.integration.session import Session, sample_events, write_live_book
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.nightly
 
 
 def read(kafka: Kafka, topic: str, partition: int) -> list[Event]:
-    return [decode(message.value() or b"") for message in read_back(kafka, topic, partition, 0)]
+    return [decode(message.value() or b"") for message in read_partition(kafka, topic, partition, 0)]
 
 
 def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka, tmp_path: Path) -> None:
@@ -48,7 +48,9 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
     audit(tmp_path / "run")
     delays_ns = {
         order.id: message.timestamp()[1] * NS_PER_MS - order.observed_at
-        for message in reversed(list(read_back(kafka, ORDERS, partition, 0)))  # the first record of an order counts
+        for message in reversed(
+            list(read_partition(kafka, ORDERS, partition, 0))
+        )  # the first record of an order counts
         if isinstance(order := decode(message.value() or b""), OrderRequested) and order.role == "entry"
     }
     late = {order for order, delay_ns in delays_ns.items() if delay_ns > NS_PER_S}

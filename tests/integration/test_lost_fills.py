@@ -29,10 +29,10 @@ from quorum.streams.transports.kafka.reading import (
     Reader,
     await_commits,
     bounds,
-    newest_position,
-    read_back,
+    newest_checkpoint,
     read_events,
     read_journal,
+    read_partition,
 )
 from quorum.streams.transports.kafka.records import is_already_journaled
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -95,7 +95,7 @@ def test_lost_records_come_back_once_and_are_not_journaled_again(
     assert complete_fills(kafka) == [Completed(BOOK.name, 4 - len(left))]
     assert complete_fills(kafka) == [Completed(BOOK.name, 0)]
     assert list(read_events(kafka, FILLS, N, Event)) == answers("abcd")
-    found = [(each.offset(), is_already_journaled(each)) for each in read_back(kafka, FILLS, N, 0)]
+    found = [(each.offset(), is_already_journaled(each)) for each in read_partition(kafka, FILLS, N, 0)]
     assert (found, bounds(kafka, FILLS, N)) == ([(at, at in skipped) for at in offsets], (0, end))
 
 
@@ -169,7 +169,7 @@ def test_an_executor_that_outlives_a_loss_does_not_hide_it_from_the_next(kafka: 
     as_desk(kafka, BOOK, BookChanged)
     for ids in ("ab", "cd"):
         sequence(kafka, ids)
-    assert newest_position(kafka, N).landmarks == {BOOK.name: ("a", "d")}
+    assert newest_checkpoint(kafka, N).landmarks == {BOOK.name: ("a", "d")}
     lose_fills(kafka)
     prepare(kafka, left, [])
     sequence(kafka, "efghijk")

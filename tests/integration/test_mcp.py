@@ -18,7 +18,7 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.topics import TOPICS_OF
 from quorum.schemas.wire import key_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import make_book
@@ -61,7 +61,7 @@ def publish(kafka: Kafka, kind: type[Event], key: str, **fields: Any) -> None:
 
 
 def at_venue(kafka: Kafka) -> list[OrderRequested]:
-    records = read_back(kafka, "orders", partition_of(BOOK.name), 0)
+    records = read_partition(kafka, "orders", partition_of(BOOK.name), 0)
     return [order for record in records if (order := read_trusted(record, OrderRequested))]
 
 

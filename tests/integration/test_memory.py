@@ -10,7 +10,7 @@ from quorum.replay.code_version import Software
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk import partition
 from quorum.streams.workers.desk.book_runner import BookRunner
@@ -37,9 +37,9 @@ def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, m
     desk.save_all_snapshots()
     old.feed(HISTORY.journal)
     assert desk.runners[old.name].running.snapshot() == old.running.snapshot()
-    assert 4 <= sum(1 for _ in read_back(kafka, SNAPSHOTS, PARTITION, 0)) < len(records) / 5
+    assert 4 <= sum(1 for _ in read_partition(kafka, SNAPSHOTS, PARTITION, 0)) < len(records) / 5
 
     (tmp_path / "log").mkdir()
-    lines = [(message.value() or b"") + b"\n" for message in read_back(kafka, BOOKS, PARTITION, 0)]
+    lines = [(message.value() or b"") + b"\n" for message in read_partition(kafka, BOOKS, PARTITION, 0)]
     (tmp_path / "log" / "books.jsonl").write_bytes(b"".join(lines))
     assert [span.began for span in spans_of(RunDir(tmp_path))] == [b"", handed_over]

@@ -13,7 +13,7 @@ from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import BarClosed
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.integration.session import Session
@@ -38,7 +38,7 @@ def test_a_restarted_worker_keeps_the_features_and_the_session_passes_an_audit(k
         )
 
     def wanted() -> list[str]:
-        found = (read_trusted(x, PositionWanted) for x in read_back(kafka, "signals", partition_of("dip"), 0))
+        found = (read_trusted(x, PositionWanted) for x in read_partition(kafka, "signals", partition_of("dip"), 0))
         return [each.reason for each in found if each]
 
     try:

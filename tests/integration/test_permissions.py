@@ -47,7 +47,7 @@ from quorum.streams.transports.kafka.permissions import (
     rights_of,
     written_by,
 )
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.topic_check import check_topics
 from quorum.streams.transports.kafka.transactions import open_transactions
@@ -145,7 +145,7 @@ def names_missing_permission(port: int, user: str) -> bool:
 def topic_text(kafka: Kafka, topic: str) -> str:
     """Return all records on a topic as text."""
     partitions = next(each.partitions for each in TOPICS if each.name == topic)
-    return "\n".join(str(message.value()) for n in range(partitions) for message in read_back(kafka, topic, n, 0))
+    return "\n".join(str(message.value()) for n in range(partitions) for message in read_partition(kafka, topic, n, 0))
 
 
 def old_trades() -> Iterator[TradeTicked]:

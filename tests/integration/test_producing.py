@@ -14,7 +14,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, PARTITIONS
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.sequencer.registry import Registry
@@ -37,11 +37,11 @@ def produce(kafka: Kafka, *arguments: str) -> None:
 
 
 def written(kafka: Kafka, topic: str) -> list[Message]:
-    return [message for n in range(PARTITIONS) for message in read_back(kafka, topic, n, 0)]
+    return [message for n in range(PARTITIONS) for message in read_partition(kafka, topic, n, 0)]
 
 
 def letters(kafka: Kafka) -> list[RecordRefused]:
-    found = [decode(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
+    found = [decode(message.value() or b"") for message in read_partition(kafka, DEAD_LETTERS, 0, 0)]
     return [letter for letter in found if isinstance(letter, RecordRefused)]
 
 
@@ -70,7 +70,7 @@ def test_events_of_the_example_producer_enter_the_journal_once(
     stop.set()
     running.join()
     wait_for_commits(kafka, JOURNAL, DEAD_LETTERS)
-    journal = read_back(kafka, JOURNAL, partition_of(book.name), 0)
+    journal = read_partition(kafka, JOURNAL, partition_of(book.name), 0)
     entries = [decode_trusted(line) for record in journal for line in unpack(record.value() or b"")]
     assert [entry.id for entry in entries if type(entry).__name__ == kind] == [
         decode(message.value() or b"").id for message in sent

@@ -46,7 +46,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.integration.faults import Tail
@@ -394,7 +394,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         wait_until_settled(session, books, inputs)
         supervisor.end()
         exported = {book.name: export(KafkaLog(kafka), book.name, tmp_path / "runs" / book.name) for book in books}
-        letters = [decode_trusted(letter.value() or b"") for letter in read_back(kafka, "dead-letters", 0, 0)]
+        letters = [decode_trusted(letter.value() or b"") for letter in read_partition(kafka, "dead-letters", 0, 0)]
     finally:
         operator.close()
         session.close()

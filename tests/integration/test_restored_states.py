@@ -33,7 +33,7 @@ from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.admin import add_partitions, delete_topics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import Reader, read_back, read_events
+from quorum.streams.transports.kafka.reading import Reader, read_events, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import OFFSET, SequencerCheckpoint, frame_headers, pack
@@ -125,7 +125,9 @@ def test_the_desk_publishes_what_the_lake_lacks_and_little_more(
     assert minutes(kafka, SNAPSHOTS) == [*range(snapshot - 60, snapshot + 1, 10)]
     assert (minutes(kafka, ACCOUNTS)[-1], minutes(kafka, PROGRESS)[-1]) == (account, progress)
 
-    decide_on(DeskPartition(kafka, N, (), KafkaPublisher(kafka)), map(JournalFrame.of, read_back(kafka, JOURNAL, N, 0)))
+    decide_on(
+        DeskPartition(kafka, N, (), KafkaPublisher(kafka)), map(JournalFrame.of, read_partition(kafka, JOURNAL, N, 0))
+    )
     lived = [
         decode_trusted(x.value or b"").id for x in life.topics[PORTFOLIO] if minute_of(x) <= ends.get(JOURNAL, MINUTES)
     ]

@@ -28,7 +28,7 @@ from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import Reader, read_back
+from quorum.streams.transports.kafka.reading import Reader, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, unpack
@@ -232,7 +232,7 @@ def test_an_embedded_log_and_kafka_decide_the_same(kafka: Kafka) -> None:
         kinds = Counter[str]()
         for topic in (JOURNAL, PAPER_FILLS, *DERIVED_TOPICS):
             rows = [row for page in embedded.store.pages({topic: 0}) for row in page]
-            records = read_back(kafka, topic, partition_of(BOOK.name) % PARTITIONS_OF[topic], 0)
+            records = read_partition(kafka, topic, partition_of(BOOK.name) % PARTITIONS_OF[topic], 0)
             assert [line for each in records for line in unpack(each.value() or b"")] == [row.value for row in rows]
             kinds.update(type(embedded.store.event(row)).__name__ for row in rows)
     expected = "VerdictGiven ConsensusReached OrderFilled CancelRequested BacklogFound BookChanged"

@@ -22,7 +22,7 @@ from quorum.streams.hosting.agent_services import DeskService
 from quorum.streams.transports.kafka import cluster
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
 from tests.support.integration.commits import wait_for_commits
@@ -158,7 +158,7 @@ def test_every_client_connects_with_the_documented_settings(
     producer.commit_transaction(PATIENCE_S)
     wait_for_commits(kafka, "journal")
 
-    assert [message.value() for message in read_back(kafka, "journal", 3, 0)] == [b"entry"]
+    assert [message.value() for message in read_partition(kafka, "journal", 3, 0)] == [b"entry"]
     assert asyncio.run(first_record(kafka, tmp_path / "faust", monkeypatch)) == b"entry"
     assert PASSWORD not in caplog.text
 

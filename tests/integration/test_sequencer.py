@@ -19,7 +19,7 @@ from quorum.schemas.topics import DEAD_LETTERS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import read_back, read_events
+from quorum.streams.transports.kafka.reading import read_events, read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
@@ -42,7 +42,7 @@ def trade(key: str, number: int, at: int) -> TradeTicked:
 
 
 def letters(kafka: Kafka) -> list[RecordRefused]:
-    found = [decode(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
+    found = [decode(message.value() or b"") for message in read_partition(kafka, DEAD_LETTERS, 0, 0)]
     return [letter for letter in found if isinstance(letter, RecordRefused)]
 
 

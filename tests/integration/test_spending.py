@@ -32,7 +32,7 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.topics import CALLS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.alerts.events import kind_of
 from quorum.streams.workers.gateway.call_logs import CallLog
@@ -244,7 +244,7 @@ def test_successive_gateways_never_exceed_a_shared_cap(kafka: Kafka) -> None:
     spent = spent_at_most(kafka, cap)
     assert spent > cap - WORST, "the caps are used, too"
     assert {v.reason for v in found.values() if isinstance(v, VerdictFailed)} >= {"over_budget"}
-    assert len({dict(message.headers() or ())["writer"] for message in read_back(kafka, CALLS, book_at, 0)}) > 1
+    assert len({dict(message.headers() or ())["writer"] for message in read_partition(kafka, CALLS, book_at, 0)}) > 1
 
 
 def test_a_replaced_gateway_cannot_make_model_calls(kafka: Kafka) -> None:
@@ -275,7 +275,7 @@ def test_a_replaced_gateway_cannot_make_model_calls(kafka: Kafka) -> None:
     newer.close()
     newer.join()
     wait_for_commits(kafka, CALLS)
-    writers = [dict(message.headers() or ())["writer"] for message in read_back(kafka, CALLS, 3, 0)]
+    writers = [dict(message.headers() or ())["writer"] for message in read_partition(kafka, CALLS, 3, 0)]
     assert writers == [b"older", b"newer"]
 
 

@@ -23,7 +23,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.cluster import Cluster
-from quorum.streams.transports.kafka.reading import bounds, read_back
+from quorum.streams.transports.kafka.reading import bounds, read_partition
 from quorum.streams.transports.kafka.settings import MIN_MESSAGE_BYTES, Kafka, partition_of
 from quorum.streams.transports.kafka.topic_check import TopicSettingsWatch, check_topics, refuse_first_start
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
@@ -130,7 +130,7 @@ def test_the_largest_records_fit_into_one_mebibyte(small: Kafka) -> None:
     write_journal(
         small, entry, SequencerCheckpoint(dict.fromkeys(books, 10**12), offsets, dict.fromkeys(books, ("x" * 64,) * 3))
     )
-    assert [each.value() for each in read_back(small, JOURNAL, partition, 0)] == [entry]
+    assert [each.value() for each in read_partition(small, JOURNAL, partition, 0)] == [entry]
 
     snapshots = Snapshots(small)
     large = random.randbytes(3_000_000)

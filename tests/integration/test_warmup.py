@@ -9,7 +9,7 @@ import pytest
 from quorum.archive.layout import write
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.topics import PROGRESS
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import Session, write_live_book
@@ -34,7 +34,7 @@ def test_archived_bars_shorten_the_warm_up_of_a_live_book(
     session.books.append(path)
 
     def needed() -> list[int]:
-        values = [message.value() or b"" for message in read_back(kafka, PROGRESS, partition_of(book.name), 0)]
+        values = [message.value() or b"" for message in read_partition(kafka, PROGRESS, partition_of(book.name), 0)]
         desks = [event for event in map(json.loads, values) if event["key"] == book.name]
         return [event.get("bars_needed", 0) for event in desks]
 

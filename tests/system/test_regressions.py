@@ -15,7 +15,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import JournalFrame, journal_records_of, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.workers.sequencer.registry import Registry
@@ -116,12 +116,12 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
                 [journal.next_record(journal.clock_event(BOOK.name, kernel.now), BOOK.name)] if has_entry else []
             )
         kernel.sleep(1)
-        records = [JournalFrame.of(each) for each in read_back(KAFKA, JOURNAL, PARTITION, 0)]
+        records = [JournalFrame.of(each) for each in read_partition(KAFKA, JOURNAL, PARTITION, 0)]
         for share in ([records[0], records[2]], [records[3]]):  # another desk had the partition for records[1]
             desk = DeskRole(KAFKA)
             desk.handle_fetch(PARTITION, share)
             desk.save()
-        assert not any(read_trusted(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
+        assert not any(read_trusted(each, ProcessingFailed) for each in read_partition(KAFKA, "alerts", 0, 0))
         assert desk.partitions[PARTITION].runners[BOOK.name].seq == 3
         assert "snapshot skipped" not in caplog.text  # the second defence, which would hide a wrong offset
 
@@ -143,7 +143,7 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
         Sequencer(KAFKA, PARTITION, Registry(KafkaLog(KAFKA), [BOOK]), start="earliest").run(
             cast("threading.Event", stopping)
         )
-        ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in journal_records_of(each)]
+        ids = [entry.id for each in read_partition(KAFKA, JOURNAL, PARTITION, 0) for entry in journal_records_of(each)]
         assert ids[0] == tick.id
         assert len(set(ids)) == len(ids) > 3
 

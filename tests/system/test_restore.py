@@ -42,7 +42,7 @@ from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
-from quorum.streams.transports.kafka.reading import Reader, newest_position, read_back, read_events
+from quorum.streams.transports.kafka.reading import Reader, newest_checkpoint, read_events, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
@@ -318,7 +318,7 @@ def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkey
             stage.send("control", change_request(msgspec.structs.replace(BOOK, name=name), "test"))
             stage.kernel.sleep(9)
         stage.cut(SNAPSHOTS, 0)
-        records = map(JournalFrame.of, read_back(KAFKA, JOURNAL, N, 0))
+        records = map(JournalFrame.of, read_partition(KAFKA, JOURNAL, N, 0))
         first = next(each.offset for each in records if any(entry.book == name for entry in each.records() or ()))
         starts = restore(KAFKA, N, {each: BookRunner(each) for each in (BOOK.name, name)})
         assert starts[BOOK.name] == 0 < first - 6 <= starts[name] <= first
@@ -458,7 +458,7 @@ def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(jo
             stage.trade(26)
         export(KafkaLog(KAFKA), BOOK.name, tmp_path)
         for place in partitions_of(FileLog.topics):
-            if records := [*map(record_of, read_back(KAFKA, *place, 0))]:
+            if records := [*map(record_of, read_partition(KAFKA, *place, 0))]:
                 ManifestChain(FolderStore(tmp_path / "lake"), *place).commit(0, records[-1].offset + 1, records)
 
     Stage().play(scene)
@@ -482,8 +482,10 @@ def test_the_journal_has_read_no_further_than_the_last_fill() -> None:
                 while not events(PAPER_FILLS):
                     stage.trade(1)
             stage.trade(3)
-        *_, last = read_back(KAFKA, PAPER_FILLS, N, 0)
-        assert newest_position(KAFKA, N).offsets[PAPER_FILLS][str(N)] - 1 == last.offset() == stage.end(PAPER_FILLS) - 2
+        *_, last = read_partition(KAFKA, PAPER_FILLS, N, 0)
+        assert (
+            newest_checkpoint(KAFKA, N).offsets[PAPER_FILLS][str(N)] - 1 == last.offset() == stage.end(PAPER_FILLS) - 2
+        )
 
     Stage().play(scene)
 
@@ -735,7 +737,7 @@ def test_markers_that_a_restore_has_deleted_are_no_loss(caplog: pytest.LogCaptur
         stage.cut("fills", 0)
         with stage.deciding():
             stage.trade(15)
-        assert (loss_alerts(), is_halted(), newest_position(KAFKA, N).fills_read(N)) == (set(), False, 0)
+        assert (loss_alerts(), is_halted(), newest_checkpoint(KAFKA, N).fills_read(N)) == (set(), False, 0)
 
     Stage().play(scene)
     assert "deleted" not in caplog.text

@@ -12,7 +12,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
 from quorum.streams.transports.kafka.failover import retry_during_failover
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import read_back, read_journal
+from quorum.streams.transports.kafka.reading import read_journal, read_partition
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.workers.sequencer.inputs import InputPartitions
 from quorum.streams.workers.sequencer.writer import Journal
@@ -100,7 +100,7 @@ def test_reading_goes_past_the_early_end_that_a_new_leader_shows(
     kernel.at(until, lambda _: fills.append((None, b"{}", None, until // NS_PER_MS), None, until))
 
     def read() -> None:
-        assert [each.offset() for each in read_back(KAFKA, FILLS, 0, 0, 5)] == [0, 1, 2, 3, 4]
+        assert [each.offset() for each in read_partition(KAFKA, FILLS, 0, 0, 5)] == [0, 1, 2, 3, 4]
 
     run(broker, read)
 

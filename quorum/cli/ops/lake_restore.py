@@ -13,7 +13,7 @@ from quorum.lake.restoring.fills import complete_fills
 from quorum.lake.restoring.restore import restore
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.topics import FILLS, JOURNAL
-from quorum.streams.transports.kafka.reading import newest_position
+from quorum.streams.transports.kafka.reading import newest_checkpoint
 from quorum.streams.transports.kafka.settings import Kafka
 
 
@@ -44,7 +44,7 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
         if retimed := sum(each.retimed for each in parts):
             say(f"  {retimed:,} of them had no producer timestamp and got new ones")
     for each in (each for each in done if each.topic == JOURNAL):
-        for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
+        for book, seq in sorted(newest_checkpoint(kafka, each.partition).seqs.items()):
             say(f"book {book} is restored up to journal record {seq:,}, at {moment(each.ends_at)} UTC")
 
 

@@ -9,7 +9,7 @@ from quorum.lake.format.verify import threads
 from quorum.lake.restoring.restore import THREADS, has_survived
 from quorum.schemas.base import NS_PER_MS
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId
 
@@ -44,7 +44,7 @@ def backlogs(kafka: Kafka, store: Store, chains: Sequence[Partition]) -> list[Ba
             return Backlog(name, obstacle="Kafka has deleted records before they were archived")
         if chain and not has_survived(kafka, store, chain, high):
             return Backlog(name, obstacle="the topic was recreated or truncated, or belongs to another cluster")
-        waiting = next(read_back(kafka, *place, end), None) if high > end else None
+        waiting = next(read_partition(kafka, *place, end), None) if high > end else None
         return None if waiting is None else Backlog(name, since=waiting.timestamp()[1] * NS_PER_MS)
 
     with threads(THREADS) as pool:

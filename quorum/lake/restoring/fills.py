@@ -25,7 +25,7 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import await_commits, newest_position, read_back, read_events
+from quorum.streams.transports.kafka.reading import await_commits, newest_checkpoint, read_events, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint
@@ -85,8 +85,8 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     if low:
         raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
     present = _present(kafka, n, books)
-    read = newest_position(kafka, n).fills_read(n)
-    oldest = next(filter(None, map(checkpoint_of, read_back(kafka, JOURNAL, n, 0))), None)
+    read = newest_checkpoint(kafka, n).fills_read(n)
+    oldest = next(filter(None, map(checkpoint_of, read_partition(kafka, JOURNAL, n, 0))), None)
     if oldest is None or (journal_low and (oldest.fills_read(n) > high or _lacks_landmark(oldest, books, present))):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
     journaled = _journaled(kafka, n, books, lambda offset: progress(offset, journal_end))
@@ -110,7 +110,7 @@ def _lacks_landmark(position: SequencerCheckpoint, books: Iterable[str], present
 
 def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable[[int], None]) -> Iterator[_Journaled]:
     """Yield what the journal has from the books' executors. Raises DivergedError if it cannot be read."""
-    for message in read_back(kafka, JOURNAL, n, 0):
+    for message in read_partition(kafka, JOURNAL, n, 0):
         report(message.offset() or 0)
         if not _TYPES.search(message.value() or b""):
             continue

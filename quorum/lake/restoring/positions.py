@@ -15,7 +15,7 @@ from quorum.streams.transports.kafka.admin import add_partitions
 from quorum.streams.transports.kafka.cluster import wait_until
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import GROUPS
-from quorum.streams.transports.kafka.reading import Reader, newest_position
+from quorum.streams.transports.kafka.reading import Reader, newest_checkpoint
 from quorum.streams.transports.kafka.settings import SESSION_MS, Kafka
 from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
 from quorum.streams.workers.sequencer.intake import PUBLIC
@@ -44,7 +44,7 @@ def _extend_inputs(kafka: Kafka, topics: Collection[str]) -> None:
     extended = set(topics) - {FILLS, CONTROL} - (set() if ACCOUNTS in topics else {PAPER_FILLS})
     read: dict[PartitionId, int] = {}
     journals = [n for (_, n), (_, high) in bounds_of(kafka, partitions_of([JOURNAL])).items() if high]
-    for position in (newest_position(kafka, n) for n in journals):
+    for position in (newest_checkpoint(kafka, n) for n in journals):
         for topic in extended.intersection(position.offsets):
             for n, offset in position.offsets[topic].items():
                 read[topic, int(n)] = max(offset, read.get((topic, int(n)), 0))

@@ -31,7 +31,7 @@ from quorum.schemas.topics import BOOKS, FILLS, JOURNAL, TOPICS
 from quorum.streams.transports.kafka.admin import add_partitions, create_topics, disable_retention, trim
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import newest_progress, read_back
+from quorum.streams.transports.kafka.reading import newest_progress, read_partition
 from quorum.streams.transports.kafka.records import headers_in, heads_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
@@ -143,7 +143,7 @@ def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
     if any(end < link.manifest.next for link in read_settled(store, JOURNAL, chain.partition, []).links):
         raise StoreError(f"`{BOOKS}` was not restored: restore the journal first, which may have newer settings")
     processed = newest_progress(kafka, chain.partition, answered)
-    journal = read_back(kafka, JOURNAL, chain.partition, 0)
+    journal = read_partition(kafka, JOURNAL, chain.partition, 0)
     for entry in (head for each in journal if _REQUEST.search(each.value() or b"") for head in heads_of(each)):
         is_pending = entry.book in processed and entry.seq > processed[entry.book].seq
         if _REQUEST.match(entry.type.encode()) and entry.seq > answered.get(entry.book, entry.seq) and not is_pending:
@@ -206,7 +206,7 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
     )
     count = 0
     is_sparse = chain.topic in _COMPACTED
-    for found in map(record_of, read_back(kafka, chain.topic, chain.partition, low, high)):
+    for found in map(record_of, read_partition(kafka, chain.topic, chain.partition, low, high)):
         record = next((each for each in archived if not is_sparse or each.offset >= found.offset), None)
         if record is None or not is_same(record, found):
             return None
@@ -249,7 +249,7 @@ def has_records(kafka: Kafka, topic: str, partition: int, records: Sequence[Kafk
     """
     if not (archived := {each.offset: each for each in records}):
         return True
-    found = [*map(record_of, read_back(kafka, topic, partition, min(archived), max(archived) + 1))]
+    found = [*map(record_of, read_partition(kafka, topic, partition, min(archived), max(archived) + 1))]
     if not all(each.offset in archived and is_same(archived[each.offset], each) for each in found):
         return False
     missing = set() if topic in _COMPACTED else archived.keys() - {each.offset for each in found}

@@ -36,7 +36,7 @@ from quorum.schemas.topics import (
     STRATEGY_STATES,
     TOPIC_OF,
 )
-from quorum.streams.transports.kafka.reading import newest_position, read_journal, start_of_book
+from quorum.streams.transports.kafka.reading import newest_checkpoint, read_journal, start_of_book
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import OFFSET, PARTITIONS_OF
 from quorum.streams.transports.raw_records import read_head
@@ -84,7 +84,7 @@ class StateChoice:
         self._store = store
         self._topics = topics
         self._chains = {x.topic: x for x in chains if x.partition == (partition if PARTITIONS_OF[x.topic] > 1 else 0)}
-        self._journaled = newest_position(kafka, partition).seqs if partition < PARTITIONS else {}
+        self._journaled = newest_checkpoint(kafka, partition).seqs if partition < PARTITIONS else {}
         self._states = cache(self._read_states)
         self._left_out = cache(self._find_left_out)
 

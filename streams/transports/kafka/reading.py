@@ -248,7 +248,7 @@ class Reader:
         return records
 
 
-def read_back(
+def read_partition(
     kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None, *, known_end: int | None = None
 ) -> Iterator[Message]:
     """Yield a partition's committed records at the offsets [start, end), or up to its current end.
@@ -285,7 +285,7 @@ def read_back(
 
 def read_events[E: Event](kafka: Kafka, topic: str, partition: int, event_type: type[E], start: int = 0) -> Iterator[E]:
     """Yield a partition's events of one type, from the offset `start` up to its current end."""
-    for message in read_back(kafka, topic, partition, start):
+    for message in read_partition(kafka, topic, partition, start):
         event = read_trusted(message, event_type)
         if event is not None:
             yield event
@@ -293,7 +293,7 @@ def read_events[E: Event](kafka: Kafka, topic: str, partition: int, event_type: 
 
 def read_journal(kafka: Kafka, book: str, start: int = 0) -> Iterator[list[Event]]:
     """Yield a book's journal records, one Kafka message's at a time, from an offset to the journal's current end."""
-    for message in read_back(kafka, JOURNAL, partition_of(book), start):
+    for message in read_partition(kafka, JOURNAL, partition_of(book), start):
         yield [record for record in journal_records_of(message) if record.book == book]
 
 
@@ -328,7 +328,7 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
         return end
 
 
-def newest_position(kafka: Kafka, partition: int) -> SequencerCheckpoint:
+def newest_checkpoint(kafka: Kafka, partition: int) -> SequencerCheckpoint:
     """Return the sequencer's newest checkpoint in a partition of the journal; an empty one if there is none."""
     _offset, checkpoint = newest_checkpoint_with_offset(kafka, partition)
     return checkpoint
@@ -336,7 +336,7 @@ def newest_position(kafka: Kafka, partition: int) -> SequencerCheckpoint:
 
 def newest_checkpoint_with_offset(kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
     """Return the offset of the newest message that a sequencer wrote to a journal partition, and its checkpoint."""
-    for message in backwards(kafka, JOURNAL, partition):
+    for message in read_backwards(kafka, JOURNAL, partition):
         if checkpoint := checkpoint_of(message):
             return cast("int", message.offset()), checkpoint
     return 0, SequencerCheckpoint()
@@ -362,18 +362,18 @@ def start_of_book(kafka: Kafka, book: str) -> int:
             low = middle
 
     # The offset is only safe to use if the book's very first record follows it.
-    heads = (head for message in read_back(kafka, JOURNAL, partition, low) for head in heads_of(message))
+    heads = (head for message in read_partition(kafka, JOURNAL, partition, low) for head in heads_of(message))
     first_seq = next((head.seq for head in heads if head.book == book), 0)
     return low if first_seq == 1 else 0
 
 
 def _first_checkpoint_from(kafka: Kafka, partition: int, offset: int) -> SequencerCheckpoint | None:
     """Return the sequencer's first checkpoint at or after an offset of a journal partition; None if there is none."""
-    checkpoints = map(checkpoint_of, read_back(kafka, JOURNAL, partition, offset))
+    checkpoints = map(checkpoint_of, read_partition(kafka, JOURNAL, partition, offset))
     return next(filter(None, checkpoints), None)
 
 
-def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:
+def read_backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:
     """Yield the committed records, newest first."""
     for block in islice(read_blocks_backwards(kafka, topic, partition), max_blocks):
         yield from reversed(block)
@@ -388,7 +388,7 @@ def read_blocks_backwards(kafka: Kafka, topic: str, partition: int) -> Iterator[
     block_size = MIN_BLOCK_OFFSETS
     while block_end > first_offset:
         block_start = max(first_offset, block_end - block_size)
-        yield list(read_back(kafka, topic, partition, block_start, block_end, known_end=block_end))
+        yield list(read_partition(kafka, topic, partition, block_start, block_end, known_end=block_end))
         block_end = block_start
         block_size = min(block_size * 8, MAX_BLOCK_OFFSETS)
 
@@ -401,7 +401,7 @@ def newest_progress(kafka: Kafka, partition: int, books: Iterable[str]) -> dict[
     """Return the desk's newest progress for each book. Books without recent progress are left out."""
     missing_books = set(books)
     progress_by_book: dict[str, JournalProcessed] = {}
-    for message in backwards(kafka, PROGRESS, partition, MAX_PROGRESS_BLOCKS):
+    for message in read_backwards(kafka, PROGRESS, partition, MAX_PROGRESS_BLOCKS):
         progress = read_trusted(message, JournalProcessed)
         if progress is not None and progress.key in missing_books:  # only the desk keys by the book's name
             progress_by_book[progress.key] = progress

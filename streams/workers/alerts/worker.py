@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.lag import bounds_of, why_unreachable
 from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.transports.kafka.publisher import produce
-from quorum.streams.transports.kafka.reading import Reader, read_back
+from quorum.streams.transports.kafka.reading import Reader, read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import explain_unsafe_settings
@@ -83,7 +83,7 @@ class Alerter(Alerting):
         routes = self._dispatch.routes
         self._producer = open_transactions(kafka, "alerts-0")
         self._cluster = Cluster(kafka)
-        outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
+        outbox = Outbox(routes, self._record, map(_change_of, read_partition(kafka, NOTICES, 0, 0)))
         self._lake = LakeLag(routes.lake_lag_min, is_late=LAKE_INCIDENT in outbox.open_incidents())
         return outbox
 

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.streams.transports.kafka.reading import read_back, read_events
+from quorum.streams.transports.kafka.reading import read_events, read_partition
 from quorum.streams.transports.kafka.records import journal_records_of
 from quorum.streams.workers.desk.batches import group_by_book
 from quorum.streams.workers.desk.book_runner import BookRunner
@@ -69,7 +69,7 @@ def replay_journal(
     replaying = set(books)
     start_offset = min(partition.resume_offsets[book] for book in books)
     message_count = 0
-    for message in read_back(partition.kafka, JOURNAL, partition.number, start_offset):
+    for message in read_partition(partition.kafka, JOURNAL, partition.number, start_offset):
         offset = cast("int", message.offset())
         if not replaying or (offset >= end_offset and not muted):
             break

@@ -15,7 +15,7 @@ from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPIC_OF
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import produce
-from quorum.streams.transports.kafka.reading import backwards, read_back, start_of_book
+from quorum.streams.transports.kafka.reading import read_backwards, read_partition, start_of_book
 from quorum.streams.transports.kafka.records import header_of, heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
@@ -70,7 +70,7 @@ def restore(
     resume_offsets: dict[str, int] = {}
     unrestored = {key.encode(): key for key in books}
     pieces: dict[bytes, Message] = {}
-    for message in backwards(kafka, topic, partition):
+    for message in read_backwards(kafka, topic, partition):
         # A large snapshot's further pieces are written after it, so they are found first.
         raw_key = message.key() or b""
         if PIECE.encode() in raw_key:
@@ -141,14 +141,14 @@ def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: i
         return False
 
     # The book's last record before the offset must not be newer than the snapshot.
-    messages_before = [*read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)]
+    messages_before = [*read_partition(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)]
     newest_first = (head for message in reversed(messages_before) for head in reversed(heads_of(message)))
     previous = next((head for head in newest_first if head.book == book), None)
     if previous and previous.seq > seq:
         return False
 
     # The first record that is newer than the snapshot must follow it without a gap, and the times must agree.
-    for message in read_back(kafka, JOURNAL, partition, offset):
+    for message in read_partition(kafka, JOURNAL, partition, offset):
         for head in heads_of(message):
             if head.book != book:
                 continue

@@ -27,10 +27,10 @@ from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import (
     Reader,
     await_commits,
-    backwards,
-    newest_position,
-    read_back,
+    newest_checkpoint,
+    read_backwards,
     read_events,
+    read_partition,
 )
 from quorum.streams.transports.kafka.records import heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -81,7 +81,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     partition = partition_of(book)
 
     # The sequencer's checkpoint is read before the topics' ends, so that it is ahead of them only after a loss.
-    checkpoint = newest_position(kafka, partition)
+    checkpoint = newest_checkpoint(kafka, partition)
     journaled_offset = checkpoint.fills_read(partition)
     reached = {(ORDERS, partition): 0, (FILLS, partition): journaled_offset}
     for (topic, _), (start, end) in bounds_of(kafka, reached, reached=reached).items():
@@ -97,7 +97,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     # Fills are read first, so that none answers an order that is not read.
     await_commits(kafka, FILLS, partition)
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
-    order_messages = list(read_back(kafka, ORDERS, partition, 0))
+    order_messages = list(read_partition(kafka, ORDERS, partition, 0))
     requests = list(_decode_requests(order_messages, book))
 
     # A recreated topic can have plausible offsets, so also look for records that the journal has copied from it.
@@ -113,7 +113,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
 
 def _newest_placement(kafka: Kafka, book: str, after_seq: int, last_seq: int) -> Landmarks:
     """Return the id of the newest placement, if any, among a book's journal records in (`after_seq`, `last_seq`]."""
-    for message in backwards(kafka, JOURNAL, partition_of(book)):
+    for message in read_backwards(kafka, JOURNAL, partition_of(book)):
         for head in reversed(heads_of(message)):
             if head.book != book or head.seq > last_seq:
                 continue
@@ -193,7 +193,7 @@ def _orphan_report(orphan: PlacementStarted) -> DifferenceFound:
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
     """Return the last report of any executor of this book and venue."""
     await_commits(kafka, EXECUTORS, 0)
-    reports = (read_trusted(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
+    reports = (read_trusted(message, ExecutorReported) for message in read_backwards(kafka, EXECUTORS, 0))
     return next(
         (report for report in reports if report is not None and (report.book, report.venue) == (book, venue)), None
     )

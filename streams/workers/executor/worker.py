@@ -13,7 +13,7 @@ from quorum.schemas.topics import CONTROL
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.admin import deployment
-from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
+from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.executor.live_executor import Executing, halt_of
@@ -34,7 +34,7 @@ class KafkaHalts:
         self._deployment = deployment(kafka)
 
         start = offset_at(kafka, CONTROL, 0, max(0, self._desk_reached_at - MAX_CLOCK_SKEW_NS) // NS_PER_MS)
-        self._earlier_messages = list(read_back(kafka, CONTROL, 0, start))
+        self._earlier_messages = list(read_partition(kafka, CONTROL, 0, start))
         """Commands from before the start. The first poll must have them, or an entry could be sent before."""
         if self._earlier_messages:
             start = (self._earlier_messages[-1].offset() or 0) + 1

@@ -25,7 +25,7 @@ from quorum.streams.transports.kafka.faust.application import Handler
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import Reader, backwards
+from quorum.streams.transports.kafka.reading import Reader, read_backwards
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
@@ -155,7 +155,7 @@ class WindowHandler(Handler):
         for (topic, number), (first_offset, end_offset) in bounds.items():
             if first_offset >= end_offset:  # the partition is empty
                 continue
-            for message in backwards(self._kafka, topic, number, MAX_RESULT_BLOCKS):
+            for message in read_backwards(self._kafka, topic, number, MAX_RESULT_BLOCKS):
                 result = read_trusted(message, Event)
                 # Feeds write bars to the same topic. Only this role dates a result exactly `LATENESS_NS` after its end.
                 is_from_this_role = result and result.observed_at == result.occurred_at + LATENESS_NS

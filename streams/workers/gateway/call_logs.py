@@ -21,7 +21,7 @@ from quorum.schemas.topics import CALLS, VERDICTS
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.transports.kafka.lag import current_partitions
 from quorum.streams.transports.kafka.publisher import produce
-from quorum.streams.transports.kafka.reading import offset_at, read_back, read_events
+from quorum.streams.transports.kafka.reading import offset_at, read_events, read_partition
 from quorum.streams.transports.kafka.records import header_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
@@ -253,7 +253,7 @@ class CallLogs:
             start_offset = offset_at(self._kafka, CALLS, partition, since_ms)
 
         started_calls: list[ModelCallStarted] = []
-        for message in read_back(self._kafka, CALLS, partition, start_offset):
+        for message in read_partition(self._kafka, CALLS, partition, start_offset):
             call = read_trusted(message, Event)
             offset = cast("int", message.offset())
             if not isinstance(call, CallEvent):

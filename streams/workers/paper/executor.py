@@ -33,10 +33,10 @@ from quorum.streams.transports.kafka.reading import (
     MAX_RECORDS,
     Reader,
     await_commits,
-    newest_position,
-    read_back,
+    newest_checkpoint,
     read_events,
     read_journal,
+    read_partition,
 )
 from quorum.streams.transports.kafka.records import heads_of, journal_records_of, read_trusted, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -137,7 +137,7 @@ class PaperExecutor(WorkerService):
         """
         for topic in (JOURNAL, PAPER_FILLS):  # an open transaction would hide the newest records
             await_commits(self._kafka, topic, self._partition)
-        names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
+        names = [*self._preset_books, *newest_checkpoint(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
 
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
@@ -165,7 +165,7 @@ class PaperExecutor(WorkerService):
         """Read the answers published since each account's snapshot, so that the account does not repeat them."""
         self._fills_end = self._earliest_offsets().fills
         produced: dict[str, list[Answer]] = {name: [] for name in self.books}
-        for message in read_back(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
+        for message in read_partition(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
             offset = cast("int", message.offset())
             self._fills_end = offset + 1
             answer = read_trusted(message, Event)
@@ -198,7 +198,7 @@ class PaperExecutor(WorkerService):
 
         # Collect the records that the desk has reported as processed since each account's snapshot.
         unconfirmed: set[tuple[str, int, int]] = set()
-        for message in read_back(kafka, PROGRESS, partition, start.progress):
+        for message in read_partition(kafka, PROGRESS, partition, start.progress):
             progress = read_trusted(message, JournalProcessed)
             book = self.books.get(progress.key) if progress else None
             if progress and book and progress.seq > book.seq and cast("int", message.offset()) >= book.offsets.progress:
@@ -206,7 +206,7 @@ class PaperExecutor(WorkerService):
 
         # Strike off those that the journal has. The time must match too, because a restored journal reuses numbers.
         if unconfirmed:
-            for message in read_back(kafka, JOURNAL, partition, start.journal):
+            for message in read_partition(kafka, JOURNAL, partition, start.journal):
                 unconfirmed.difference_update((head.book, head.seq, head.observed_at) for head in heads_of(message))
 
         books_ahead = {name for name, _, _ in unconfirmed}
@@ -277,13 +277,13 @@ class PaperExecutor(WorkerService):
 
     def _has_unjournaled_fills(self) -> bool:
         """Return whether a published fill has yet to be copied to the journal."""
-        sequencer_offsets = newest_position(self._kafka, self._partition).offsets
+        sequencer_offsets = newest_checkpoint(self._kafka, self._partition).offsets
         next_offset = sequencer_offsets.get(PAPER_FILLS, {}).get(str(self._partition), 0)
         if next_offset >= self._fills_end:
             return False
 
         # Transactions use up offsets that hold no record, so look for a real one.
-        return any(True for _ in read_back(self._kafka, PAPER_FILLS, self._partition, next_offset))
+        return any(True for _ in read_partition(self._kafka, PAPER_FILLS, self._partition, next_offset))
 
     def _new_book(self, name: str) -> PaperBook:
         preset = self._preset_books.get(name)  # only a rehearsal has one
@@ -382,7 +382,7 @@ class PaperExecutor(WorkerService):
                 return
 
             # If a fresh reader finds more records, they are only delayed.
-            is_delayed = any(True for _ in read_back(self._kafka, topic, self._partition, next_offset))
+            is_delayed = any(True for _ in read_partition(self._kafka, topic, self._partition, next_offset))
             if not is_delayed:
                 for book in waiting_books:
                     derive(book, next_offset)

@@ -26,10 +26,10 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     Reader,
     await_commits,
-    backwards,
-    newest_position,
+    newest_checkpoint,
     offset_at,
-    read_back,
+    read_backwards,
+    read_partition,
 )
 from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -122,7 +122,7 @@ class Journal(JournalNumbering):
         self._unconfirmed_end = 0
         has_checkpoint = False
         checksums: list[tuple[str, int]] = []
-        for kafka_record in map(JournalFrame.of, backwards(self._kafka, JOURNAL, self._partition)):
+        for kafka_record in map(JournalFrame.of, read_backwards(self._kafka, JOURNAL, self._partition)):
             frame = kafka_record.heads(read_head_with_checksum)
             if frame is not None:  # None if no sequencer wrote it
                 checkpoint, heads = frame
@@ -140,7 +140,7 @@ class Journal(JournalNumbering):
 
         This does not fence off other writers, so they may still be active.
         """
-        self._resume_from(newest_position(self._kafka, self._partition))
+        self._resume_from(newest_checkpoint(self._kafka, self._partition))
 
     def _resume_from(self, checkpoint: SequencerCheckpoint) -> None:
         """Continue with the sequence numbers, input offsets and landmarks of a checkpoint."""
@@ -181,7 +181,7 @@ class Journal(JournalNumbering):
 
         for (_, number), search_start in search_starts.items():
             with suppress(BlockedError):  # one partition must not stop the others; `InputPartitions` reports it
-                messages = read_back(self._kafka, FILLS, number, search_start, offsets[str(number)])
+                messages = read_partition(self._kafka, FILLS, number, search_start, offsets[str(number)])
                 if any(is_missed(read_trusted(message, Event)) for message in messages):
                     where = {"topic": FILLS, "partition": number}
                     log.warning("records were replaced; reading them again", extra=where)
@@ -209,7 +209,7 @@ class Journal(JournalNumbering):
         # The search goes backwards, until one of this partition's commands is journaled or older than that.
         journaled = set(journaled_identities)
         with suppress(BlockedError):  # `InputPartitions` reports it
-            for message in reversed([*read_back(self._kafka, CONTROL, 0, search_start, resume_offset)]):
+            for message in reversed([*read_partition(self._kafka, CONTROL, 0, search_start, resume_offset)]):
                 command = read_trusted(message, Command)
                 if command is None or partition_of(command.key) != self._partition:
                     continue
@@ -302,7 +302,7 @@ class Journal(JournalNumbering):
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
 
         # Transaction markers may lie in between, but no record with a sequencer's checkpoint.
-        between = read_back(
+        between = read_partition(
             self._kafka, JOURNAL, self._partition, assumed_end, written_offset, known_end=written_offset
         )
         if any(map(checkpoint_of, between)):

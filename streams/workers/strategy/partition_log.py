@@ -8,7 +8,7 @@ from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import journal_records_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED
@@ -36,7 +36,7 @@ class PartitionLog:
 
     def read(self, start: int) -> Iterator[JournalBatch]:
         """Yield the journal from the offset `start` to its present end."""
-        for message in read_back(self._kafka, JOURNAL, self._partition, start):
+        for message in read_partition(self._kafka, JOURNAL, self._partition, start):
             yield JournalBatch(journal_records_of(message), (message.offset() or 0) + 1)
 
     def publish(self, answers: Sequence[Event]) -> None:

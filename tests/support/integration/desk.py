@@ -11,7 +11,7 @@ from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers, pack
@@ -53,7 +53,7 @@ def expected() -> list[Event]:
 def outputs(kafka: Kafka) -> dict[str, list[bytes]]:
     """Return the records in the book's partition of each topic that its desk writes to."""
     return {
-        topic: [message.value() or b"" for message in read_back(kafka, topic, PARTITION, 0)]
+        topic: [message.value() or b"" for message in read_partition(kafka, topic, PARTITION, 0)]
         for topic in by_topic(expected())
     }
 
@@ -71,7 +71,7 @@ def process_all(kafka: Kafka, start: int = 0, **changes: object) -> DeskPartitio
     book = msgspec.structs.replace(HISTORY.book, **changes)
     publisher = KafkaPublisher(kafka)
     desk = DeskPartition(kafka, PARTITION, [book], publisher)
-    for message in read_back(kafka, JOURNAL, PARTITION, start):
+    for message in read_partition(kafka, JOURNAL, PARTITION, start):
         decide_on(desk, [JournalFrame.of(message)])
     publisher.confirm()
     return desk

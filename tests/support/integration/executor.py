@@ -14,7 +14,7 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.transports.kafka.admin import create_topics
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.paper.executor import PaperExecutor
@@ -62,7 +62,7 @@ def publish(
 
 def fills(kafka: Kafka, partition: int) -> list[Event]:
     """Return the fills that a reader of committed records sees."""
-    return [decode(message.value() or b"") for message in read_back(kafka, PAPER_FILLS, partition, 0)]
+    return [decode(message.value() or b"") for message in read_partition(kafka, PAPER_FILLS, partition, 0)]
 
 
 def wait_for_fills(kafka: Kafka, partition: int, count: int) -> list[Event]:

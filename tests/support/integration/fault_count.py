@@ -11,7 +11,7 @@ from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import FILL_TOPICS, JOURNAL, TARGETS, TOPICS
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, unpack
 
@@ -21,7 +21,7 @@ EXECUTOR = "executor/"
 
 def journal_of(kafka: Kafka, book: Book) -> list[Event]:
     """Read a book's whole journal."""
-    records = read_back(kafka, JOURNAL, partition_of(book.name), 0)
+    records = read_partition(kafka, JOURNAL, partition_of(book.name), 0)
     entries = (decode_trusted(line) for record in records for line in unpack(record.value() or b""))
     return [entry for entry in entries if entry.book == book.name]
 
@@ -33,7 +33,7 @@ def records_of(kafka: Kafka, book: Book) -> Iterator[tuple[str, Event, bytes]]:
             continue
         only = topic.name in BY_BOOK or topic.name in FILL_TOPICS
         for partition in [partition_of(book.name)] if only else range(topic.partitions):
-            for record in read_back(kafka, topic.name, partition, 0):
+            for record in read_partition(kafka, topic.name, partition, 0):
                 value = record.value() or b""
                 event = decode_trusted(value)
                 if event.book == book.name and not event.key.startswith(EXECUTOR):

@@ -14,7 +14,7 @@ from quorum.schemas.codec import decode
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.feed_runner import FeedRunner
 from tests.support.patience import PATIENCE_S
@@ -43,7 +43,9 @@ def published(kafka: Kafka, topic: str) -> list[Event]:
 def records_on(kafka: Kafka, topic: str) -> list[Message]:
     """Return the records on a topic, partition by partition. Each read connects anew, so empty ones are skipped."""
     bounds = bounds_of(kafka, current_partitions(kafka, [topic], PATIENCE_S), PATIENCE_S)
-    return [each for place, (_, end) in bounds.items() if end for each in read_back(kafka, *place, 0, known_end=end)]
+    return [
+        each for place, (_, end) in bounds.items() if end for each in read_partition(kafka, *place, 0, known_end=end)
+    ]
 
 
 async def wait_for_published(kafka: Kafka, topic: str, count: int) -> None:

@@ -27,7 +27,7 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import bounds, read_back
+from quorum.streams.transports.kafka.reading import bounds, read_partition
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from tests.support.integration.commits import wait_for_commits
 from tests.support.lake.reference import records_of
@@ -114,13 +114,13 @@ class TextPublisher:
 
 
 def on_kafka(kafka: Kafka, topic: str, partition: int) -> list[KafkaRecord]:
-    return [record_of(each) for each in read_back(kafka, topic, partition, bounds(kafka, topic, partition)[0])]
+    return [record_of(each) for each in read_partition(kafka, topic, partition, bounds(kafka, topic, partition)[0])]
 
 
 def all_records(kafka: Kafka) -> dict[tuple[str, int], list[KafkaRecord]]:
     """Return the records of all topics."""
     return {
-        place: list(map(record_of, read_back(kafka, *place, low, high))) if high > low else []
+        place: list(map(record_of, read_partition(kafka, *place, low, high))) if high > low else []
         for place, (low, high) in bounds_of(kafka, PLACES).items()
     }
 
@@ -152,7 +152,7 @@ def behind(kafka: Kafka, where: str) -> list[str]:
         if high == low:
             continue
         ends = [manifest.next for manifest in manifests_of(store, topic, partition)] or [low]
-        if high > ends[-1] and any(True for _ in read_back(kafka, topic, partition, ends[-1], high)):
+        if high > ends[-1] and any(True for _ in read_partition(kafka, topic, partition, ends[-1], high)):
             late.append(f"{topic}/{partition}")
     return late
 

@@ -11,7 +11,7 @@ from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import key_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.sequencer.registry import Registry
@@ -35,7 +35,7 @@ def send(kafka: Kafka, events: Sequence[Event]) -> None:
 
 
 def entries(kafka: Kafka, book: str) -> list[Event]:
-    frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, partition_of(book), 0))
+    frames = (message.value() or b"" for message in read_partition(kafka, JOURNAL, partition_of(book), 0))
     return [entry for frame in frames for line in unpack(frame) if (entry := decode_trusted(line)).book == book]
 
 

@@ -37,7 +37,7 @@ from quorum.schemas.wire import key_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import newest_position, read_back, read_blocks_backwards
+from quorum.streams.transports.kafka.reading import newest_checkpoint, read_blocks_backwards, read_partition
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from tests.support.patience import PATIENCE_S, is_reached
 from tests.support.pinned import pinned
@@ -302,7 +302,7 @@ class Session:
     def _progress(self, book: Book) -> tuple[int, int]:
         entries = [
             decode_trusted(message.value() or b"")
-            for message in read_back(self.kafka, "progress", partition_of(book.name), 0)
+            for message in read_partition(self.kafka, "progress", partition_of(book.name), 0)
             if message.key() == book.name.encode()
         ]
         return max(((progress.seq, progress.observed_at) for progress in entries), default=(0, 0))
@@ -318,7 +318,7 @@ class Session:
         }
 
         def has_read() -> bool:
-            offsets = newest_position(self.kafka, partition_of(book.name)).offsets
+            offsets = newest_checkpoint(self.kafka, partition_of(book.name)).offsets
             return all(offsets.get(topic, {}).get(str(n), 0) > offset for (topic, n), offset in newest.items())
 
         return has_read
@@ -326,7 +326,7 @@ class Session:
     def wait_until_processed(self, book: Book) -> None:
         """Wait until the book's desk has processed all records that are on the input topics now."""
         self.wait_for("the inputs are journaled", self.journaled(book))
-        seq = newest_position(self.kafka, partition_of(book.name)).seqs[book.name]
+        seq = newest_checkpoint(self.kafka, partition_of(book.name)).seqs[book.name]
         self.wait_for("the desk has processed them", lambda: self.processed_seq(book) >= seq)
 
     def wait_until_settled(self, *books: Book) -> None:
@@ -347,14 +347,14 @@ class Session:
         return ordered - {answer.order for answer in self._answers(book)}
 
     def _orders(self, book: Book) -> list[OrderRequested]:
-        messages = read_back(self.kafka, ORDERS, partition_of(book.name), 0)
+        messages = read_partition(self.kafka, ORDERS, partition_of(book.name), 0)
         events = (decode_trusted(message.value() or b"") for message in messages)
         return [event for event in events if isinstance(event, OrderRequested) and event.book == book.name]
 
     def _answers(self, book: Book) -> list[OrderAnswer]:
         """Return the executors' answers in the book's partition."""
         partition = partition_of(book.name)
-        messages = (message for topic in FILL_TOPICS for message in read_back(self.kafka, topic, partition, 0))
+        messages = (message for topic in FILL_TOPICS for message in read_partition(self.kafka, topic, partition, 0))
         events = (decode_trusted(message.value() or b"") for message in messages)
         return [event for event in events if isinstance(event, OrderAnswer)]
 

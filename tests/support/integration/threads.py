@@ -9,7 +9,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import Reader, read_back
+from quorum.streams.transports.kafka.reading import Reader, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.partition import DeskPartition
@@ -72,6 +72,6 @@ def deciding(kafka: Kafka, book: Book = BOOK) -> Iterator[None]:
 def decide(kafka: Kafka) -> DeskPartition:
     """Process the book's whole journal, as its desk does."""
     desk = DeskPartition(kafka, PARTITION, [BOOK], KafkaPublisher(kafka))
-    for message in read_back(kafka, JOURNAL, PARTITION, 0):
+    for message in read_partition(kafka, JOURNAL, PARTITION, 0):
         decide_on(desk, [JournalFrame.of(message)])
     return desk

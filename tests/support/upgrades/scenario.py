@@ -32,7 +32,7 @@ from quorum.schemas.topics import TOPICS_OF
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
@@ -138,7 +138,7 @@ class Upgrade(VenueSession):
     def events[E: Event](self, kind: type[E], book: str = "") -> list[E]:
         """Return the records of a type on Kafka, repeated ones included."""
         bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] in TOPICS_OF[kind]], PATIENCE_S)
-        messages = (each for place, (_, end) in bounds.items() if end for each in read_back(self.kafka, *place, 0))
+        messages = (each for place, (_, end) in bounds.items() if end for each in read_partition(self.kafka, *place, 0))
         found = (read_trusted(message, Event) for message in messages)
         return [event for event in found if isinstance(event, kind) and book in ("", event.book)]
 

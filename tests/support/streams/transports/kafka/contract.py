@@ -13,7 +13,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
 
 from quorum.schemas.topics import ORDERS, PARTITIONS
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.reading import bounds, offset_at, read_back
+from quorum.streams.transports.kafka.reading import bounds, offset_at, read_partition
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
 from tests.support.patience import PATIENCE_S
@@ -58,7 +58,7 @@ class Cluster:
     def committed(self, end: int) -> list[tuple[int | None, bytes | None]]:
         """Wait until the last stable offset is `end`, and return the committed records with their offsets."""
         self.until(lambda: bounds(self.kafka, ORDERS, 0) == (0, end))
-        return [(message.offset(), message.value()) for message in read_back(self.kafka, ORDERS, 0, 0)]
+        return [(message.offset(), message.value()) for message in read_partition(self.kafka, ORDERS, 0, 0)]
 
     @contextmanager
     def reader(self, **settings: Any) -> Iterator[Any]:
@@ -101,7 +101,7 @@ def records_arrive_in_order_and_unchanged(cluster: Cluster) -> None:
     offsets: list[int | None] = []
     fields = {"key": b"k", "headers": [("type", "text"), ("empty", None)], "timestamp": 4_000_000}
     cluster.send(b"a", b"b", on_delivery=lambda _, message: offsets.append(message.offset()), **fields)
-    first, second = read_back(cluster.kafka, ORDERS, 0, 0)
+    first, second = read_partition(cluster.kafka, ORDERS, 0, 0)
     assert offsets == [first.offset(), second.offset()] == [0, 1]
     assert (first.key(), first.value(), second.value(), first.timestamp()) == (b"k", b"a", b"b", (1, 4_000_000))
     assert first.headers() == [("type", b"text"), ("empty", None)]

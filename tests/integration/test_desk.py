@@ -44,7 +44,7 @@ from quorum.streams.workers.desk import partition as desk
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import read_back
+from quorum.streams.transports.kafka.reading import read_partition
 from quorum.schemas.topics import JOURNAL
 from tests.support.replay.market import book_of
 
@@ -65,7 +65,7 @@ class Mortal(KafkaPublisher):
 
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
 partition = desk.DeskPartition(kafka, arguments["partition"], [book_of()], Mortal(kafka))
-for message in read_back(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
+for message in read_partition(kafka, JOURNAL, arguments["partition"], arguments["offset"]):
     decide_on(partition, [JournalFrame.of(message)])
 """
 
@@ -199,7 +199,7 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
         reads.append((topic, start))
         return read_partition(kafka, topic, partition, start, end)
 
-    monkeypatch.setattr("quorum.streams.workers.desk.recovery.read_back", record_reads)
+    monkeypatch.setattr("quorum.streams.workers.desk.recovery.read_partition", record_reads)
     assert process_all(kafka).next_offset == len(last)
     assert [start for topic, start in reads if topic == JOURNAL] == [len(last)]
     assert duplicates(outputs(kafka)) == 0

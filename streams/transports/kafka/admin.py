@@ -62,12 +62,6 @@ def create_topics(kafka: Kafka) -> list[str]:
     return created
 
 
-def _partition_counts(cluster: Cluster) -> dict[str, int]:
-    """Return the number of partitions of each existing topic, by its name on the cluster."""
-    partition_counts, _broker_count = cluster.partitions()
-    return partition_counts
-
-
 def _choose_replica_count(kafka: Kafka, cluster: Cluster, live_broker_count: int, missing_topic: str) -> int:
     """Return the number of replicas for new topics. Brokers that are down count, and get their copies later."""
     replicas = wanted_replicas(kafka, live_broker_count)

@@ -43,7 +43,7 @@ class Publisher(Protocol):
 
 
 class Tail(Protocol):
-    """Follows one topic. One thread at a time may use it."""
+    """Reads the new events of one topic as they arrive. One thread at a time may use it."""
 
     def catch_up(self) -> Iterator[list[Event]]:
         """Yield the events up to the topic's present end, in batches."""
@@ -139,7 +139,7 @@ class EventLog(BookLog):
 
     @abstractmethod
     def tail(self, topic: str, book: str = "", since: int = 0) -> Tail:
-        """Follow a topic, or one book's events on it, from those written at `since`, in ns."""
+        """Return a reader of a topic, or of one book's events on it, from those written at `since`, in ns."""
 
     @abstractmethod
     def watcher(self, newest: Mapping[str, int] | None = None) -> Watcher:
@@ -147,8 +147,9 @@ class EventLog(BookLog):
 
     @abstractmethod
     def follower(self, history_s: float) -> TimelineFollower:
-        """Return a reader that keeps each book's timeline up to date, with `history_s` seconds of market data and
-        texts.
+        """Return a reader that keeps each book's timeline up to date.
+
+        The timelines have the last `history_s` seconds of market data and texts.
         """
 
     def verdicts(self, book: str) -> Iterator[Event]:

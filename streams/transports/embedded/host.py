@@ -45,7 +45,7 @@ from quorum.streams.workers.strategy.worker import JournalBatch
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
-"""Longest delay, in seconds, of a commit that writes only to the non-urgent topics in `_NON_URGENT_TOPICS`."""
+"""Longest delay, in seconds, of a commit that writes only to `_NON_URGENT_TOPICS`."""
 _NON_URGENT_TOPICS = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
 EventsWithTopics = list[tuple[str, Event]]
 """Events to store, each with its topic."""
@@ -160,9 +160,9 @@ class TradingState:
         emitted = self.desk.feed(records)
         if self._is_account_working:
             try:
-                self._feed_account(
-                    [record for record in records if record.seq <= self.desk.seq], emitted, commit_time_of
-                )
+                # The desk may have stopped at one of the records, and the account must not get ahead of it.
+                processed = [record for record in records if record.seq <= self.desk.seq]
+                self._feed_account(processed, emitted, commit_time_of)
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
                 self._halt_events = [self.account.halt_after_failure(error, self.desk.now)]
@@ -283,7 +283,7 @@ class EmbeddedRunner(WorkerService):
 
         self._clock = JournalClock(self._steady_clock, self._numbering.last_times.get(self._book_name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.metadata("inputs_read")))
-        self._inputs.wake = self.inbox.wake
+        self._inputs.wake = self.inbox.wake  # one event ends the wait for both sources of inputs
         self._next_clock_event_at = 0
 
         # The interval counts from the last snapshot. From this start, a book that keeps crashing would get none.

@@ -119,16 +119,13 @@ class RunningBook:
             return (self._refused(request, reason),)
 
         changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
-        # The first settings start the book. Later ones continue it, unless they are based on settings since replaced.
+        is_from_edited_file = bool(request.file)  # a starting process sends the edits of the book's YAML file
         if old_desk is None:
-            desk = new_desk(book, request.observed_at)
-            advance_to(desk, request)
-            desk.authority.remember(request)
-            orders.detect_outside_executor(desk, request)
-            agenda.mark_all_dirty(desk)
-        elif request.file and settings_of(book) == settings_of(old_desk.book):
-            return (changed,)  # only the file is new, so working orders stay
+            desk = _first_desk(book, request)
+        elif is_from_edited_file and settings_of(book) == settings_of(old_desk.book):
+            return (changed,)  # the edits change no setting, so the desk and its working orders stay
         elif not self._is_based_on_current_settings(request, old_desk.book):
+            # Another change came first, and these settings would undo it.
             old_desk.refuse(OVERTAKEN)
             return *old_desk.events, self._refused(request, OVERTAKEN)
         else:
@@ -153,6 +150,7 @@ class RunningBook:
         return (self._answer(BookRetired, request),)
 
     def _refused(self, request: Event, reason: str) -> Event:
+        """Build the event that refuses a request to change or retire the book."""
         return self._answer(BookChangeRefused, request, reason=reason[:MAX_NOTE_CHARS])
 
     def _answer(self, kind: type[Event], request: Event, **fields: Any) -> Event:  # noqa: ANN401
@@ -176,6 +174,16 @@ class RunningBook:
         if saved.settings:
             self.desk = new_desk(book_of(saved.settings), saved.began_at)
             self.desk.restore(saved.desk)
+
+
+def _first_desk(book: Book, request: BookChangeRequested) -> Desk:
+    """Build the desk of a new book, at the time of the request with its first settings."""
+    desk = new_desk(book, request.observed_at)
+    advance_to(desk, request)
+    desk.authority.remember(request)  # so that nobody can replay a signed request
+    orders.detect_outside_executor(desk, request)
+    agenda.mark_all_dirty(desk)
+    return desk
 
 
 def open_positions(desk: Desk) -> dict[str, Decimal]:
@@ -203,12 +211,14 @@ def unbooked_quantities(desk: Desk) -> dict[str, Decimal | None]:
 
 
 def locked_symbols(desk: Desk) -> Iterator[str]:
-    """Yield the symbols that may not be entered again until a new signal, by the name of their primary listing."""
+    """Yield the flat symbols that need a new signal to be entered again, as after a stop, by their primary listing."""
     for instrument in desk.instrument_list:
         if instrument.primary is not instrument or not is_locked(desk, instrument):
             continue
-        # One that a restriction keeps flat could not be entered anyway.
-        if not desk.restriction_on(instrument, "close"):
+
+        # While a restriction such as the kill switch keeps a symbol flat, a new signal would not help.
+        must_stay_flat = bool(desk.restriction_on(instrument, "close"))
+        if not must_stay_flat:
             yield instrument.name
 
 

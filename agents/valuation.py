@@ -12,7 +12,7 @@ _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 
 
 def pair_prices(desk: Desk) -> dict[int, float]:
-    """Return the last prices of the pairs that convert currencies, by their index."""
+    """Return the last price of each currency pair that gives an exchange rate, by its index among the instruments."""
     return {index: desk.instrument_list[index].market.price for index in desk.rates.converted_by}
 
 
@@ -45,7 +45,9 @@ def equity(desk: Desk) -> Decimal:
     """Return cash plus the value of all positions, in the book's currency."""
     # Risk asks for this many times in one decision. The sum holds for a whole journal record, unless that record
     # itself changes a price or the accounts.
-    if desk.equity_cached_at_seq == desk.seq != desk.priced_seq:
+    is_cached = desk.equity_cached_at_seq == desk.seq
+    record_changes_equity = desk.priced_seq == desk.seq
+    if is_cached and not record_changes_equity:
         return desk.cached_equity
 
     total = cash(desk)

@@ -56,8 +56,11 @@ def resume(desk: Desk, command: BookResumed) -> None:
         orders.on_resume(instrument)
     board.lift_all(desk)
 
-    # A silent strategy gets its full time to answer again, and one that a wrong epoch has locked out is heard again.
+    # A silent strategy gets its full time to answer again.
     strategy.restart_timeout(desk)
+
+    # Of several copies of an external strategy, only those with the highest epoch number are obeyed. A number that was
+    # too high by mistake would shut all others out, so it is forgotten.
     sources.forget_epoch(desk)
 
     desk.alert("info", text)
@@ -110,7 +113,8 @@ def propose_limits(desk: Desk, command: RulesProposed) -> None:
 def _check_order_pct(book: Book, changes: dict[str, float], now: int) -> None:
     """Raise ValidationError if an operator would raise `order_pct` above its default, an equal share per symbol.
 
-    It needs this check because, unlike a limit, an `order_pct` of null is not off.
+    `order_pct` is a full position in percent of equity. If the book leaves it null, that does not mean "no limit", as
+    with other risk settings, but the equal share.
     """
     equal_share_pct = book.equal_share_pct(now)
     if book.risk.order_pct is None and changes.get("order_pct", 0.0) > equal_share_pct:

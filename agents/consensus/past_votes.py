@@ -24,19 +24,24 @@ def record_vote(desk: Desk, verdict: VerdictGiven) -> None:
     if "votes" not in desk.derived(PromptCharts).slots:
         return
     concerns_book = verdict.model in desk.book.asked and verdict.instrument in desk.instruments
-    if not concerns_book or verdict.question.startswith(ANALYSIS):
+    is_asked_by_person = verdict.question.startswith(ANALYSIS)  # such answers are never scored
+    if not concerns_book or is_asked_by_person:
         return
 
     past_votes = desk.voting.questions.past_votes
     key = votes_key(verdict.model, verdict.instrument)
     earlier_votes = past_votes.get(key, [])  # newest first
-    if any(vote.cites == verdict.repeats for vote in earlier_votes):  # a repeated vote has used this answer again
+
+    # A verdict that reuses an earlier answer, without a new model call, has that answer's id in `repeats`.
+    is_already_stored = any(vote.cites == verdict.repeats for vote in earlier_votes)
+    if is_already_stored:
         return
 
     # A HOLD is never scored, so it stays only until the next vote.
     earlier_votes = [vote for vote in earlier_votes if vote.action != "HOLD"]
 
-    # If many votes await their outcome, the newest makes room. Otherwise a long horizon would never show an outcome.
+    # Once half of the votes shown await their outcome, the new one replaces the newest of those. Otherwise, with a long
+    # horizon, each vote would be pushed out of the list before its outcome is known.
     unscored = [vote for vote in earlier_votes if vote.return_pct is None]
     if len(unscored) >= VOTES_SHOWN // 2 and verdict.action != "HOLD":
         earlier_votes.remove(unscored[0])

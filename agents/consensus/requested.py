@@ -23,18 +23,19 @@ def as_requested(
     market = instrument.market
     is_between_bars = False
     if market.row is not None:
-        last_event_kind, *_ = market.row
+        last_event_kind, *_ = market.row  # the last bar, trade or quote
         is_between_bars = last_event_kind != BAR
     last_close = market.close if is_between_bars and market.close > 0.0 else None
 
-    # A scheduled question leaves out short delays of texts. This one gives them exactly.
+    # A text's delay is the time from its publication to its arrival. A scheduled question shows a short one as 0, so
+    # that a replay builds the same prompt. This one shows it exactly.
     delay_s_by_text = {text.id: text.delay_s for text in desk.texts.quotable}
 
     for section in sections:
         if type(section) is AccountPart and request.account:
             yield request.account
         elif type(section) is TermsPart:
-            # No next question is scheduled, so there is no interval to state.
+            # This section tells the voters how often they are asked, but no next question is scheduled.
             yield replace(section, every_min=0, last_asked_at=request.last_asked_at, last_close=last_close)
         elif type(section) is TextPart:
             yield replace(section, delay_s=delay_s_by_text.get(section.cites, section.delay_s))

@@ -45,6 +45,7 @@ def next_question_at(book: Book, calendar: Calendar | None, earliest: int) -> in
 
 
 def _round_up(time: int, interval_ns: int) -> int:
+    """Return the first multiple of the interval at or after `time`."""
     return -(-time // interval_ns) * interval_ns
 
 

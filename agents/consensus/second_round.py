@@ -66,27 +66,34 @@ def _ask_again_or_decide(desk: Desk, question_id: str) -> Sequence[VoteResult]:
     if not (models_to_ask and tally.is_disputed(book.consensus, question, cast_votes, models_to_ask)):
         return tally.end_first_round(desk, question_id, asked_again=())
 
+    # Even if the question cannot be sent, the first votes of these models no longer count.
     opinions = [_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in cast_votes]
-    prompt = (*first_round.prompt, *opinions)
+    _send_second_question(desk, first_round, opinions, models_to_ask, question.deadline_at)
+    return tally.end_first_round(desk, question_id, asked_again=models_to_ask)
+
+
+def _send_second_question(
+    desk: Desk, first_question: QuestionAsked, opinions: list[OpinionPart], models: tuple[str, ...], deadline_at: int
+) -> None:
+    """Ask `models` a question again, with the voters' first answers added, unless it is too long or too late."""
+    prompt = (*first_question.prompt, *opinions)
     draft = replace(
-        first_round,
-        models=models_to_ask,
-        shadows=(),
+        first_question,
+        models=models,
+        shadows=(),  # the models on trial are not asked again
         prompt=prompt,
         prompt_sha256=digest_of(prompt),
-        deadline_at=question.deadline_at,
+        deadline_at=deadline_at,
     )
 
     # `contradiction` is the event's own validation, which reports a prompt with too many bytes.
     is_too_long = len(prompt) > MAX_PARTS or bool(draft.contradiction())
-    is_catching_up = desk.now < desk.breakers.catching_up_until
+    is_in_backlog = desk.now < desk.breakers.catching_up_until  # of the records that piled up during an outage
     if is_too_long:
         desk.alert("warning", "a question has no room for its second round, so its vote fails; lower text.max_texts")
-    elif not is_catching_up and desk.now < question.deadline_at:
-        desk.publish(with_briefs(book, draft), SECOND_ROUND + first_round.id)
-
-    # Even if the question was not sent, the first votes of these models no longer count.
-    return tally.end_first_round(desk, question_id, asked_again=models_to_ask)
+    elif not is_in_backlog and desk.now < deadline_at:
+        # A brief adapts the shared prompt to one model's role and inputs.
+        desk.publish(with_briefs(desk.book, draft), SECOND_ROUND + first_question.id)
 
 
 def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:

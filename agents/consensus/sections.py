@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from quorum.agents import valuation
 from quorum.agents.consensus.chart import PromptCharts, candles_of, recent_readings
@@ -121,10 +122,11 @@ def _context_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[st
     book = desk.book
     features = book.features
     fields: dict[str, Any] = {}
+    has_placeholders = bool(slots)
 
-    # A masked prompt needs the instrument's name too, in order to remove it from the texts.
+    # A masked prompt hides which instrument it is about. It needs the name too, in order to remove it from the texts.
     needs_name = "name" in slots or book.analysts.mask
-    if instrument.spec.name and slots and needs_name:
+    if has_placeholders and needs_name and instrument.spec.name:
         fields["name"] = as_name(instrument.spec.name)
 
     # The time is rounded down to the minute, because a live question is asked a little later than in its replay.
@@ -135,34 +137,48 @@ def _context_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[st
         fields["asked_at"] = asked_at
         fields["opens_in_min"] = until_open_ns // NS_PER_MIN
         fields["zone"] = book.calendars[instrument.spec.calendar].zone if instrument.calendar else "UTC"
-    elif slots and is_market_closed:
+    elif has_placeholders and is_market_closed:
         fields["asked_at"] = asked_at  # the last price is then older than the question
 
     if "indicators" in slots:
         fields["bar_s"] = features.bar_s
         fields["periods"] = features.ema_fast, features.ema_slow, features.rsi, features.atr
     if "horizon" in slots:
-        # Portfolio weights have no horizon. They hold until the next question.
-        fields["horizon_min"] = 0 if book.votes_on_weights else book.strategy.bias_ttl_min
-        fields["every_min"] = book.analysts.every_min
-        # A question needs a new price, so bars that are longer than the interval set the pace.
-        if features.bar_s > 60 * book.analysts.every_min:
-            fields["bar_s"] = features.bar_s
-
+        fields |= _horizon_fields(book)
     if "costs" in slots:
-        # Slippage is left out, because each seed of a backtest has its own.
-        round_trip_fee_rate = valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1)
-        round_trip_bps = float(10_000 * round_trip_fee_rate)
-        fields["round_trip_bps"] = round(10 * round_trip_bps) / 10
+        fields["round_trip_bps"] = _round_trip_cost_bps(desk, instrument)
         fields["shortable"] = instrument.is_shortable
     if "rule" in slots:
         fields["rule"] = _strategy_opinion(book, instrument)
     return fields
 
 
+def _horizon_fields(book: Book) -> dict[str, int]:
+    """Return the fields of a prompt that tell the voters how long their vote holds, and how often they are asked."""
+    fields = {
+        # Portfolio weights have no horizon. They hold until the next question.
+        "horizon_min": 0 if book.votes_on_weights else book.strategy.bias_ttl_min,
+        "every_min": book.analysts.every_min,
+    }
+
+    # A question needs a new price, so bars that are longer than the interval set the pace.
+    if book.features.bar_s > 60 * book.analysts.every_min:
+        fields["bar_s"] = book.features.bar_s
+    return fields
+
+
+def _round_trip_cost_bps(desk: Desk, instrument: InstrumentState) -> float:
+    """Return the cost of buying and selling an instrument that a prompt states, in basis points to one decimal."""
+    # Slippage is left out, because it differs with a backtest's random seed.
+    fee_rate = valuation.fee_rate(desk, instrument, side=1) + valuation.fee_rate(desk, instrument, side=-1)
+    cost_bps = float(10_000 * fee_rate)
+    return round(10 * cost_bps) / 10
+
+
 def _strategy_opinion(book: Book, instrument: InstrumentState) -> str:
     """Return the side that the strategy wants, for a prompt: `long`, `short`, `flat` or `undecided`."""
-    # The user's own code, or another program, has sent its side. A side that the book has given up counts as flat.
+    # The user's own code, or another program, has sent a target. If that is locked out, as after its position was
+    # stopped out, it enters nothing and counts as flat.
     if book.strategy.code or book.strategy.rule == "external":
         signal = instrument.signal.latest_target
         if not signal:
@@ -191,9 +207,7 @@ def _candles_section(desk: Desk, source: SlotSource, instrument: InstrumentState
 
     if source.indicator is not None:
         # A masked prompt hides the real level of prices, so the indicator is also computed on rescaled candles.
-        price_factor, volume_factor = mask_factors(instrument.market.price, table[:, VOLUME].tolist())
-        column_factors = price_factor, price_factor, price_factor, price_factor, volume_factor, 1.0
-        masked_value = indicator_value(source.indicator, table * column_factors, source.bar_s)
+        masked_value = indicator_value(source.indicator, _masked_candles(table, instrument.market.price), source.bar_s)
         value = indicator_value(source.indicator, table, source.bar_s)
         return ValuePart(cites=event_id, observed_at=observed_at, slot=source.slot, value=value, masked=masked_value)
 
@@ -217,6 +231,13 @@ def _candles_section(desk: Desk, source: SlotSource, instrument: InstrumentState
     )
 
 
+def _masked_candles(table: NDArray[np.float64], last_price: float) -> NDArray[np.float64]:
+    """Rescale candles so that a model cannot recognize them. The columns are open, high, low, close, volume, start."""
+    price_factor, volume_factor = mask_factors(last_price, table[:, VOLUME].tolist())
+    column_factors = price_factor, price_factor, price_factor, price_factor, volume_factor, 1.0
+    return table * column_factors
+
+
 def _trading_days(instrument: InstrumentState, bar_starts_s: list[int]) -> tuple[int, ...]:
     """Return the trading day that each bar begins with, in days since 1970."""
     times = np.array(bar_starts_s, np.int64) * NS_PER_S
@@ -228,9 +249,12 @@ def _trading_days(instrument: InstrumentState, bar_starts_s: list[int]) -> tuple
 
 
 def _reading_fields(reading: Reading) -> dict[str, Any]:
-    """Return the fields with which a prompt's section shows and cites one value of an external series."""
-    imported_id = as_name(f"{reading.key}/{reading.name}/{reading.about}/{reading.observed_at}")
-    return {"cites": imported_id, "observed_at": reading.observed_at, "about": reading.about, "value": reading.value}
+    """Return the fields with which a prompt's section shows and cites one value of an external series.
+
+    `about` is the time that the value describes, such as a quarter's end, and `observed_at` is when it became known.
+    """
+    citation = as_name(f"{reading.key}/{reading.name}/{reading.about}/{reading.observed_at}")
+    return {"cites": citation, "observed_at": reading.observed_at, "about": reading.about, "value": reading.value}
 
 
 def _series_section(desk: Desk, source: SlotSource, instrument: InstrumentState) -> ValuePart | None:
@@ -245,7 +269,8 @@ def _fundamentals_sections(desk: Desk, instrument: InstrumentState) -> Iterator[
     if not figure_by_series:
         return
 
-    # Vendors name a figure differently, so several series may have it. The one with the latest period counts.
+    # Vendors name a figure differently, so several series may have it. The one whose last value is `about` the latest
+    # period counts.
     readings_by_figure: dict[tuple[str, Period], list[Reading]] = {}
     for series_name, figure in figure_by_series.items():
         readings = recent_readings(desk, instrument, series_name)
@@ -256,18 +281,32 @@ def _fundamentals_sections(desk: Desk, instrument: InstrumentState) -> Iterator[
         year_before = value_a_year_before(readings)
         yield FigurePart(label=label, period=period, year_before=year_before, **_reading_fields(readings[-1]))
 
-    # The number of shares is as reported, so it does not fit the price after a later split.
-    share_counts = recent_readings(desk, instrument, SHARES)
-    last_split_at = max(instrument.market.actions.get("split", 0), desk.voting.past_splits.get(instrument.name, 0))
-    if share_counts and share_counts[-1].about > last_split_at:
-        market_value = share_counts[-1].value * instrument.market.price
-        for label, value in valuation_ratios(readings_by_figure, market_value):
-            fields: dict[str, Any] = _reading_fields(share_counts[-1]) | {"value": value}
-            yield FigurePart(label=label, period="valuation", **fields)
+    yield from _valuation_sections(desk, instrument, readings_by_figure)
 
     earnings_dates = recent_readings(desk, instrument, NEXT_EARNINGS)
     if earnings_dates and is_upcoming(earnings_dates[-1].value, desk.now):
         yield FigurePart(label="next earnings", period="date", **_reading_fields(earnings_dates[-1]))
+
+
+def _valuation_sections(
+    desk: Desk, instrument: InstrumentState, readings_by_figure: dict[tuple[str, Period], list[Reading]]
+) -> Iterator[FigurePart]:
+    """Yield the prompt's sections that relate a company's market value to its reported figures, such as earnings."""
+    share_counts = recent_readings(desk, instrument, SHARES)
+    if not share_counts:
+        return
+    share_count = share_counts[-1]
+
+    # The number of shares is as reported, so it does not fit the price after a later split.
+    counted_at = share_count.about
+    last_split_at = max(instrument.market.actions.get("split", 0), desk.voting.past_splits.get(instrument.name, 0))
+    if counted_at <= last_split_at:
+        return
+
+    market_value = share_count.value * instrument.market.price
+    for label, value in valuation_ratios(readings_by_figure, market_value):
+        fields: dict[str, Any] = _reading_fields(share_count) | {"value": value}
+        yield FigurePart(label=label, period="valuation", **fields)
 
 
 def _account_section(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:

@@ -40,6 +40,7 @@ def history_of(desk: Desk) -> TradeHistory:
 
 
 def _build_history(desk: Desk) -> TradeHistory:
+    """Wrap the desk's closed trades for searching, and keep only the latest `rag.max_trades`."""
     rag = desk.book.rag or RagSettings()
     return TradeHistory(desk.memory.closed, rag.max_trades)
 
@@ -81,7 +82,10 @@ def with_similar_trades(desk: Desk, instrument: InstrumentState, price: PricePar
 
 
 def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether a vote could change nothing: there is no position, and too few similar trades to allow one."""
+    """Return whether an instrument is flat, and too few past trades resemble the present to allow any entry.
+
+    A vote could then change nothing, so the models need not be asked.
+    """
     rag = desk.book.rag or RagSettings()
     if _allows_unfamiliar_entries(history_of(desk), rag, desk.now):
         return False
@@ -95,9 +99,11 @@ def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _allows_unfamiliar_entries(history: TradeHistory, rag: RagSettings, now: int) -> bool:
     """Return whether an entry is allowed even if few past trades are similar to it."""
-    if not rag.holds_unfamiliar:
+    if not rag.holds_unfamiliar:  # the settings turn this check off
         return True
-    # A book with few trades could never gather more if it rejected every unfamiliar entry.
+
+    # A book with few trades could never gather more if it rejected every unfamiliar entry. So the check begins only
+    # once it has `first_trades` recent ones.
     recent_trade_count = history.count_since(now - int(rag.max_age_days * NS_PER_DAY))
     return recent_trade_count < (rag.first_trades or 0)
 

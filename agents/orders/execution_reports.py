@@ -25,7 +25,10 @@ MAX_EXIT_BACKOFF_S = 60
 
 
 def detect_outside_executor(desk: Desk, record: Event) -> None:
-    """Remember it if a live book's first settings, or an acceptance, show that its orders are not simulated."""
+    """Remember that a live book's orders go to a real executor, and are not simulated, if this record shows it.
+
+    Such a record is the book's first settings, or the acceptance of an order.
+    """
     if desk.is_live and shows_own_executor(record):
         desk.has_outside_executor = True
 
@@ -68,17 +71,18 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_
         oldest_id = next(iter(orders.ended))
         del orders.ended[oldest_id]
 
-    # An end that the book did not expect counts as a rejection, and delays the next order of its kind. A post-only
-    # entry that would have crossed is priced again with the next bar, and a purchase that ran out of cash is complete.
+    # An end that the book did not expect counts as a rejection, and delays the next order of its kind.
     has_expired = order.placed_at < order.expires_at <= desk.now
+    # A post-only entry that would have crossed is priced again with the next bar.
     is_priced_again = order.is_post_only and not order.params.limit
+    # A purchase that has filled until the cash ran out is complete.
     is_cut_to_cash = cancel_reason == NO_CASH and instrument.position_on(order.params.side) != 0
     is_expected = order.is_canceling or has_expired or is_priced_again or is_cut_to_cash
     if not is_expected and is_needed(instrument, order):
         _back_off(desk, instrument.orders, order)
 
-    # The orders are reviewed again, unless the book itself has canceled a stop or a take-profit. But an exit
-    # waits for the end of a stalled stop.
+    # The instrument's orders need a review, unless the book itself has canceled a stop or a take-profit. But if it
+    # has canceled a triggered stop that stalled, an exit must now close the rest.
     is_canceled_protection = bool(order.protects) and order.is_canceling
     if order.has_stalled or not is_canceled_protection:
         agenda.mark_dirty(desk, instrument)
@@ -87,15 +91,17 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_
 
 def _back_off(desk: Desk, orders: Orders, rejected: Order) -> None:
     """Set when a rejected order may be sent again: first at once, and then after a wait that doubles each time."""
-    # If an older stop or take-profit still works, only its move has failed. That is counted apart.
-    kind: BackoffKind = "move" if orders.has_sibling(rejected) else rejected.params.role
+    # Rejections are counted by the order's role. A stop or take-profit that was to replace one that still works is
+    # counted apart, as a "move", because the position is still protected.
+    is_failed_move = orders.has_sibling(rejected)
+    kind: BackoffKind = "move" if is_failed_move else rejected.params.role
     previous = orders.backoffs.get(kind)
 
-    # The count starts anew after a long time without a rejection.
     if previous is None or rejected.placed_at > previous.until + MAX_BACKOFF_S * NS_PER_S:
+        # This is the first rejection, or the first for a long time.
         orders.backoffs[kind] = Backoff(count=1, seq=desk.seq, until=desk.now)
-    # Orders that were already working at the previous rejection count as one with it.
     elif rejected.seq > previous.seq:
+        # The order was sent after the previous rejection. Orders that were already working then count as one with it.
         max_wait_s = MAX_EXIT_BACKOFF_S if kind == "exit" else MAX_BACKOFF_S
         wait_s = min(1 << previous.count, max_wait_s)
         orders.backoffs[kind] = Backoff(count=previous.count + 1, seq=desk.seq, until=desk.now + wait_s * NS_PER_S)
@@ -177,9 +183,14 @@ def _fix_levels(orders: Orders, lot: Lot, fill: OrderFilled, tick: Decimal | Non
 def _level_from_fill(
     level: PriceLevel | None, fill_price: Decimal, direction: int, tick: Decimal | None
 ) -> PriceLevel | None:
-    """Return a level as a price of at least one tick. A distance counts up (`direction` 1) or down (-1) from a fill."""
+    """Turn a stop or take-profit that is a distance from a fill into a price of at least one tick.
+
+    It lies above the fill for a `direction` of 1, and below it for -1. A level that is already a price stays as it is.
+    """
     if level is None or level.distance is None:
         return level
+
+    # For a level in percent, `distance` was only an estimate, made before the fill's price was known.
     distance = distance_of(fill_price, level.percent, tick) if level.percent else level.distance
     return PriceLevel(plain(max(fill_price + direction * distance, tick or FINEST_TICK)))
 

@@ -58,7 +58,7 @@ def on_adjustment(instrument: InstrumentState) -> None:
 
 
 def on_kill(instrument: InstrumentState) -> None:
-    """Give a closing order only the shortest time to fill again, however many have stalled before the kill."""
+    """Reset the count of stalled closing orders at a kill, because each stall doubles the time that the next gets."""
     instrument.orders.stall_count = 0
 
 

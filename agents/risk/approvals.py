@@ -52,13 +52,15 @@ def obtain_approvals(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Appr
         size = capped
         pending.risk_file_checks.remove(check)
 
-    # A person's confirmation is applied after the risk file's caps, or a cap that halves would do so twice.
+    # A person has confirmed a quantity that was already capped. It is applied only now, because a risk file that halves
+    # whatever it is asked about would otherwise halve it again.
     if pending.confirmations and (confirmation := _approval_for(pending.confirmations, entry.leg.key)):
         pending.confirmations.remove(confirmation)
         return replace(size, quantity=min(size.quantity, confirmation.max_quantity))
 
     if needs_confirmation(desk, instrument, side, size):
-        # A manual trade that is already the goal is cut to below the threshold, if that saves asking.
+        # An operator's trade that has grown past `confirm_above_notional` since it became the goal is cut back to that
+        # amount. For any other entry, a person is asked.
         smaller = _cut_below_threshold(desk, instrument, side, size) if instrument.goal.is_manual else None
         if smaller is None:
             _propose_to_person(desk, entry, size)
@@ -217,7 +219,10 @@ def record_check_answer(desk: Desk, instrument: InstrumentState, answer: EntryCh
 def _capped_by_risk_file(
     instrument: InstrumentState, check: PendingApproval, uncapped: ApprovedSize
 ) -> ApprovedSize | Rejection:
-    """Return an entry's size under the caps that the user's risk file has answered, or a rejection if none is left."""
+    """Cut an entry to the caps on its notional with which the user's risk file has answered.
+
+    Return the new size, or a rejection if a cap is 0 or leaves too little to trade.
+    """
     # The answer does not cover more than was asked about.
     size = replace(uncapped, quantity=min(uncapped.quantity, check.max_quantity), clamps=list(uncapped.clamps))
     for cap in check.caps:
@@ -243,15 +248,16 @@ def _capped_by_risk_file(
 
 
 def drop_unused_check(desk: Desk) -> None:
-    """Discard an answer of the user's risk file that this decision has not used.
+    """After a decision, discard the answer of the user's risk file if no entry has used it.
 
-    It would go stale, and block the checks of other entries.
+    The risk file checks one entry at a time, so an unused answer would block all other entries, and go stale.
     """
     current = desk.risk_state.current_check
     if current is None:
         return
     checks = desk.instruments[current.instrument_name].pending.risk_file_checks
-    if all(check.is_answered for check in checks):
+    is_awaiting_answer = not all(check.is_answered for check in checks)
+    if not is_awaiting_answer:
         checks[:] = [check for check in checks if check.id != current.request_id]
         _release_risk_file(desk)
 
@@ -278,9 +284,10 @@ def needs_confirmation(desk: Desk, instrument: InstrumentState, side: int, size:
 
 
 def _cut_below_threshold(desk: Desk, instrument: InstrumentState, side: int, size: ApprovedSize) -> ApprovedSize | None:
-    """Return a manual entry cut to the size that needs no person's confirmation, or None if there is no such size.
+    """Cut an operator's entry to `confirm_above_notional`, above which a person would have to confirm it.
 
-    The entry needed none when it replaced the strategy's goal, and has grown since. To ask would block the strategy.
+    The entry was below that threshold when it replaced the strategy's goal, and has grown since. Waiting for a person
+    now would keep the strategy blocked. Return None if the cut entry is too small to trade, or must still be confirmed.
     """
     threshold = desk.exact.get("confirm_above_notional", ZERO)
     quantity = min(size.quantity, floor_to_step(threshold / size.unit_value, instrument.spec.lot_size))

@@ -62,9 +62,9 @@ def _wanted_long_weight(desk: Desk, instrument: InstrumentState) -> float:
     goal = instrument.goal
     sizes = [leg.size for leg in goal.entries if leg.side > 0]
 
-    # A goal without an entry at the market may still keep a position that the book has.
+    # A long goal with only limit or stop entries may also keep the long position that the book already has.
     if goal.side > 0 and goal.market_leg is None:
-        sizes.append(keepable_position(instrument, 1).size)
+        sizes.append(keepable_position(instrument, side=1).size)
     size = max(sizes, default=0.0)
 
     # Any size but a weight is a fraction of a full position, which is `order_pct` percent of equity.
@@ -106,5 +106,7 @@ def _expected_cost(desk: Desk, instrument: InstrumentState, signed_quantity: Dec
 
 
 def _is_paid_in_cash(rates: Rates, instrument: InstrumentState) -> bool:
-    """Return whether a purchase is paid from the cash. With `foreign_cash: borrow`, a foreign one is always a loan."""
-    return instrument.spec.kind == "spot" and (rates.exchanges or instrument.index not in rates.foreign)
+    """Return whether a purchase is paid from the book's cash, unlike a derivative or one on a foreign-currency loan."""
+    is_foreign = instrument.index in rates.foreign
+    borrows_foreign_cash = not rates.exchanges  # the setting `foreign_cash` is `borrow`, and not `exchange`
+    return instrument.spec.kind == "spot" and not (is_foreign and borrows_foreign_cash)

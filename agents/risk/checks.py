@@ -65,6 +65,8 @@ def restriction_rejection(desk: Desk, instrument: InstrumentState) -> Rejection 
     # A restriction that is missing here is a breaker at another venue of a routed symbol.
     if restriction is None or restriction.source == "breaker":
         return Rejection("breaker", name)
+
+    # The name of any other restriction, such as "paused", is itself a reason for a rejection.
     return Rejection(cast("Reason", name))
 
 
@@ -121,10 +123,12 @@ def _check_loss_breaker(breaker_name: str, desk: Desk, _: OrderIntent) -> CheckR
 
 
 def _check_restricted_list(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail an entry in an instrument that the setting `risk.restricted` forbids."""
     return CheckResult(is_passed=False) if entry.instrument.spec.is_among(desk.limits.restricted) else None
 
 
 def _check_shortable(_: Desk, entry: OrderIntent) -> CheckResult | None:
+    """Fail a short entry in an instrument that cannot be sold short."""
     return CheckResult(is_passed=False) if entry.params.side < 0 and not entry.instrument.spec.shortable else None
 
 
@@ -150,11 +154,12 @@ def _check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
     clock = entry.instrument.clock
     max_age_s = desk.limits.max_price_age_s
 
-    # The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
-    # whatever the book has added to the recommended limit for the sake of a delayed feed.
-    if market.bar_delay:
-        recommended_s = max(USUAL_PRICE_AGE_S, 2 * desk.bar_s)
-        max_delay_s = LATE_BAR_S + max(0, max_age_s - recommended_s)
+    # `max_price_age_s` must cover the wait between bars, so alone it would pass a bar that arrives far too late. Such
+    # a bar gets a stricter limit. A user accepts a delayed feed by raising the setting above its recommended value.
+    if market.bar_delay != 0:  # the last price is from a bar that arrived this long after its end
+        recommended_age_s = max(USUAL_PRICE_AGE_S, 2 * desk.bar_s)
+        accepted_feed_delay_s = max(0, max_age_s - recommended_age_s)
+        max_delay_s = LATE_BAR_S + accepted_feed_delay_s
         delay_ns = clock.age(market.priced_at, market.priced_at + market.bar_delay)
         if delay_ns > max_delay_s * NS_PER_S:
             max_age_s = min(max_age_s, max_delay_s)
@@ -180,10 +185,12 @@ def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
 
 
 def _check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+    """Check that an entry's price is within `collar_last_bps` basis points of the last price."""
     return _check_collar(desk, entry, exact(entry.instrument.market.price), desk.exact["collar_last_bps"])
 
 
 def _check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+    """Check that an entry's price is within `collar_mid_bps` basis points of the middle between bid and ask."""
     return _check_collar(desk, entry, _mid_price(desk, entry.instrument), desk.exact["collar_mid_bps"])
 
 
@@ -323,7 +330,7 @@ def check_reward_to_risk(
 
 
 def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult | None:
-    """Check the price move, in percent, that would liquidate a position with isolated margin."""
+    """Check that a position with isolated margin would be far enough from its liquidation price, in percent."""
     instrument = entry.instrument
     spec = instrument.spec
     side = entry.params.side
@@ -332,12 +339,16 @@ def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult |
         return None
 
     # Only leverage matters, and not size. So one unit at the last price stands for the entry.
-    positions = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
+    unit_cost = side * price * spec.multiplier
+    positions = [margin.MarkedPosition(spec, Decimal(side), unit_cost, price)]
     if instrument.position_on(side):
         positions.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))
 
-    # A position is liquidated once it has lost its cushion above the maintenance margin. The nearer price counts.
-    liquidation_prices = [margin.price_after(position, margin.cushion(position, ZERO, ())) for position in positions]
+    # A position is liquidated once it has lost its cushion above the maintenance margin. With isolated margin, neither
+    # the cash nor other positions add to that cushion. Of the entry and an existing position, the nearer price counts.
+    liquidation_prices = [
+        margin.price_after(position, margin.cushion(position, cash=ZERO, positions=())) for position in positions
+    ]
     distance = min(side * (price - liquidation_price) for liquidation_price in liquidation_prices)
     distance_pct = distance * 100 / price
     min_distance_pct = desk.exact["min_liquidation_distance_pct"]

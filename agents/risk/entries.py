@@ -70,14 +70,15 @@ def _fill_free_slots(
 ) -> tuple[list[OrderIntent], list[OrderIntent]]:
     """Split entries into a batch that fits `max_positions` and the headroom, and the rest, which await its outcome.
 
-    If no entry fits, all are returned as the batch, so that each gets its rejection.
+    A slot is room for one position under `max_positions`. If no entry fits, all are returned as the batch, so that
+    each gets its rejection.
     """
-    # Entries for a position that the book already has need no slot. The others are grouped by instrument.
+    # Entries for a position that the book already has need no slot. A new position may have several, one for each leg.
     batch = []
-    new_positions: dict[InstrumentState, list[OrderIntent]] = {}
+    entries_by_new_position: dict[InstrumentState, list[OrderIntent]] = {}
     for entry in entries:
         if slots.needs_slot(desk, entry.instrument):
-            new_positions.setdefault(entry.instrument, []).append(entry)
+            entries_by_new_position.setdefault(entry.instrument, []).append(entry)
         else:
             batch.append(entry)
 
@@ -86,34 +87,42 @@ def _fill_free_slots(
     opening_entries: list[OrderIntent] = []  # the first entry of each new position in the batch
     waiting: list[OrderIntent] = []
 
-    # The largest wanted position goes first. Equal ones stay in the order of their names.
-    for ladder in sorted(new_positions.values(), key=lambda ladder: -ladder[0].leg.size):
+    # The position with the largest first leg goes first. Equal ones stay in the order of their names.
+    for position_entries in sorted(entries_by_new_position.values(), key=lambda legs: -legs[0].leg.size):
+        opening_entry = position_entries[0]
         has_slot = len(opening_entries) < free_slots
-        if has_slot and _try_batch(headroom, batch + ladder, [*opening_entries, ladder[0]]):
-            batch += ladder
-            opening_entries.append(ladder[0])
+        if has_slot and _try_to_fit(headroom, batch + position_entries, [*opening_entries, opening_entry]):
+            batch += position_entries
+            opening_entries.append(opening_entry)
         else:
-            waiting += ladder
+            waiting += position_entries
     return (batch, waiting) if batch else (waiting, [])
 
 
-def _try_batch(headroom: Headroom, batch: list[OrderIntent], opening_entries: list[OrderIntent]) -> bool:
-    """Divide the headroom and the cash among a batch, and return whether each of its new positions is still whole."""
+def _try_to_fit(headroom: Headroom, batch: list[OrderIntent], opening_entries: list[OrderIntent]) -> bool:
+    """Return whether all `opening_entries` keep nearly their full size if `batch` shares the headroom and the cash.
+
+    They are the entries of the batch that open new positions. Dividing the cash sets each purchase's `max_cost`.
+    """
     allocation = _allocate_headroom(headroom, batch)
     cash.assign_max_costs(headroom.desk, batch)
     return not any(_partial_position_rejection(headroom, entry, allocation) for entry in opening_entries)
 
 
 def _partial_position_rejection(headroom: Headroom, entry: OrderIntent, allocation: Allocation) -> Rejection | None:
-    """Return a rejection if other positions leave too little of a limit or of the cash for the whole of an entry."""
+    """Return a rejection if other positions leave too little headroom or cash to enter a new position nearly in full.
+
+    Under `max_positions`, a sliver of a position would keep out another that could be entered whole.
+    """
     exposure = _exposure_at_entry_price(headroom.desk, entry)
-    rooms = list(headroom.for_entry(exposure, entry.params.side))
+    rooms = list(headroom.for_entry(exposure, entry.params.side))  # the room left under each limit
 
     # A limit on the instrument itself, such as `max_position_pct`, says what a whole position is.
     instrument_caps = [room.free_notional for room in rooms if not room.limit.is_shared]
     whole_notional = min([entry.quantity * exposure.unit_value, *instrument_caps])
     min_notional = slots.MIN_SHARE_OF_WHOLE * whole_notional
 
+    # Where simultaneous entries compete for a limit, this one may use only the share that it was granted.
     for room in rooms:
         grants = allocation.grants_by_limit.get(room.limit, {})
         granted = grants.get((entry.instrument.name, entry.params.side), room.free_notional)
@@ -171,7 +180,7 @@ def _allocate_headroom(headroom: Headroom, entries: list[OrderIntent]) -> Alloca
         notional = entry.quantity * exposure.unit_value
         for limit in headroom.limits:
             if not limit.is_shared:
-                # A temporary limit, such as that on one order's size, applies afresh to each leg.
+                # A limit whose headroom returns with each fill, such as that on order size, applies afresh to each leg.
                 usage = ZERO if limit.is_temporary else limit.usage_before_entry(exposure, side) + earlier_legs_notional
                 notional = min(notional, limit.capacity(headroom.equity) - usage)
         requested[name, side] = earlier_legs_notional + max(notional, ZERO)
@@ -181,26 +190,29 @@ def _allocate_headroom(headroom: Headroom, entries: list[OrderIntent]) -> Alloca
 def _size_unless_waiting(
     headroom: Headroom, entry: OrderIntent, allocation: Allocation, reductions: dict[Limit, list[PendingReduction]]
 ) -> ApprovedSize | Rejection:
-    """Return the size that the limits allow an entry, or a rejection, also if it should wait for headroom.
+    """Return the size that the limits allow an entry, or its rejection.
 
-    `reductions` has the oldest exits and cancels that are about to free each limit that cannot fit all entries.
+    If exits or cancels in other instruments are about to free headroom that it lacks, the entry is not cut. It is
+    rejected with `WAITING_FOR_EXITS`, for a limited time. `reductions` has the oldest such orders for each limit that
+    cannot fit all entries.
     """
     desk = headroom.desk
     instrument = entry.instrument
-    previous = entry.previous_deferral
-    waiting_since = previous.awaits_exits_since if previous and previous.awaits_exits_since else desk.now
+    deferral = entry.previous_deferral
+    waiting_since = deferral.awaits_exits_since if deferral and deferral.awaits_exits_since else desk.now
 
     expects_more_headroom = False
     for limit, grants in allocation.grants_by_limit.items():
         placed_times = [order.placed_at for order in reductions[limit] if order.instrument_name != instrument.name]
-        if not placed_times or (instrument.name, entry.params.side) not in grants:
+        competes_for_limit = (instrument.name, entry.params.side) in grants
+        if not (placed_times and competes_for_limit):
             continue
         expects_more_headroom = True
 
-        # Only orders from before the wait began count. Otherwise new weights with each bar would wait for ever.
-        if min(placed_times) <= waiting_since and desk.now < decisions.exit_wait_ends_at(
-            desk, instrument, waiting_since
-        ):
+        # Only orders from before the wait began count. A portfolio that rebalances with each bar always has new exits,
+        # and its entries would wait for ever.
+        has_earlier_reduction = min(placed_times) <= waiting_since
+        if has_earlier_reduction and desk.now < decisions.exit_wait_ends_at(desk, instrument, waiting_since):
             return Rejection(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # The limits on counts are checked only now, because each approval in this batch counts towards them.
@@ -210,25 +222,26 @@ def _size_unless_waiting(
     # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.
     size = _cut_to_limits(headroom, entry, allocation)
     if expects_more_headroom and isinstance(size, ApprovedSize) and instrument.goal.unit == "weight":
-        size.is_final = False
+        size.is_final = False  # the goal does not settle for the cut size
     return size
 
 
 def _approve(headroom: Headroom, entry: OrderIntent, size: ApprovedSize, allocation: Allocation) -> TradeApproved:
-    """Log an entry's approval at this size, deduct it from its grants of headroom, and update its goal."""
+    """Log an entry's approval at this size, deduct it from its share of the headroom, and update its goal."""
     instrument = entry.instrument
     notional = size.quantity * size.unit_value
-    for room in size.rooms:
+    for room in size.rooms:  # one for each limit that the entry uses
         limit = room.limit
         usage = room.usage_text(notional, headroom.equity)
         entry.passed_checks.append(Checked(limit=limit.name, limit_value=limit.value_text, value=usage))
 
-        # The later legs of a ladder share this grant.
+        # The instrument's later legs get only what is left of its share.
         if limit in allocation.grants_by_limit:
             allocation.grants_by_limit[limit][instrument.name, entry.leg.side] -= notional
 
+    # The goal settles for a final size, so that what was cut is not ordered later. A leg's quantity is the whole
+    # position, so it shrinks by the cut.
     if size.is_final:
-        # A leg's quantity is the whole position, so it shrinks by what was cut from this order.
         fix_entry_quantity(instrument, entry.leg, entry.leg.quantity - entry.quantity + size.quantity)
     return decisions.approve_entry(headroom.desk, entry, size)
 
@@ -247,7 +260,9 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
 
     exposure = _exposure_at_entry_price(desk, entry)
     unit_value = exposure.unit_value
-    # The venue applies its minimum notional at the order's limit, else at its trigger, else at the last price.
+
+    # The venue applies its minimum notional at the order's limit, else at its trigger, else at the last price. An entry
+    # at the market may still get a limit, from the book's execution style or from its price collar.
     limit_price = params.limit or entry.style_limit or checks.collar_price(desk, instrument, params)
     order_price = limit_price or params.trigger or exposure.price
     rooms = list(headroom.for_entry(exposure, side))
@@ -260,7 +275,8 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
         limit = room.limit
         allowed = room.free_notional
         if limit in allocation.grants_by_limit:
-            # A grant is at least the smallest order. If all were too small to trade, nobody would use the headroom.
+            # Simultaneous entries compete for this limit. Each is granted at least the smallest order, because if all
+            # shares were too small to trade, nobody would use the headroom.
             granted = allocation.grants_by_limit[limit][instrument.name, side]
             allowed = min(allowed, max(granted, _min_order_quantity(instrument.spec, order_price) * unit_value))
         if notional > allowed * _LAST_DIGIT_TOLERANCE:
@@ -275,10 +291,13 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
         full_limits = _full_limits(rooms, min_quantity * unit_value, headroom.equity) if desk.limits.log_checks else ()
         return _too_small_rejection(instrument.spec, headroom.equity, tightest, quantity, notional, full_limits)
 
-    # A limit that frees up by itself does not settle the size of a weight or a roll. The rest is entered later.
+    # The goal usually settles for the cut size. But a portfolio weight or a futures roll orders the rest later, if it
+    # was cut by a limit whose headroom returns as orders fill, such as that on one order's size.
     is_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
     enters_in_steps = instrument.goal.unit == "weight" or is_roll
-    is_final = not (tightest and tightest.is_temporary and enters_in_steps)
+    is_cut_temporary = tightest is not None and tightest.is_temporary
+    is_final = not (enters_in_steps and is_cut_temporary)
+
     max_notional = _max_notional_at_fill(rooms, allocation, exposure.notional_on(side), notional)
     return ApprovedSize(quantity, unit_value, order_price, max_notional, clamps, rooms, is_final)
 
@@ -352,4 +371,6 @@ def _too_small_rejection(
 
 def _min_order_quantity(spec: Instrument, price: Decimal) -> Decimal:
     """Return the smallest quantity, in whole lots, that reaches the venue's minimum notional; 0 if it has none."""
-    return level_on_tick(spec.min_notional / (price * spec.multiplier), spec.lot_size, 1) or ZERO
+    unrounded_quantity = spec.min_notional / (price * spec.multiplier)
+    # The rounding of prices to ticks also serves for lots. A `side` of 1 rounds up.
+    return level_on_tick(unrounded_quantity, spec.lot_size, side=1) or ZERO

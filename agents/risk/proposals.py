@@ -18,9 +18,10 @@ from quorum.schemas.zones import utc_minute
 
 
 def log_increases(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]]) -> None:
-    """Log the increases of a rebalance together, before any of them is checked. A rule's entries have no such event."""
+    """Log the entries of a portfolio's rebalance in one event, before any is checked. Other entries are not logged."""
     first_instrument = next(iter(intents))
-    if first_instrument.goal.unit != "weight":
+    is_rebalance = first_instrument.goal.unit == "weight"
+    if not is_rebalance:
         return
 
     signed_quantities = {}
@@ -42,9 +43,13 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
     reason = _entry_reason(desk, instrument)
     if instrument.trade and instrument.trade.pending_roll and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
-    backing_vote = votes.supporting_vote(desk, instrument, params.side) if instrument.signal.vote else None
-    is_add = instrument.position_with_entries(params.side) != 0
 
+    # The logged conviction is the vote's confidence, times the share of the usual size that the models have suggested.
+    # Only if they have suggested one is the confidence logged as well.
+    backing_vote = votes.supporting_vote(desk, instrument, params.side) if instrument.signal.vote else None
+    confidence = backing_vote.confidence if backing_vote and backing_vote.size_hint is not None else None
+
+    is_add = instrument.position_with_entries(params.side) != 0
     proposal = desk.emit(
         TradeProposed,
         name,
@@ -53,7 +58,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
         mode=desk.book.strategy.mode,
         target="long" if params.side > 0 else "short",
         conviction=votes.conviction(desk, instrument, params.side),
-        confidence=backing_vote.confidence if backing_vote and backing_vote.size_hint is not None else None,
+        confidence=confidence,
         price=instrument.market.price or float(FINEST_TICK),  # the event needs a price, even before the first one
         reason=reason,
         limit_price=params.limit and float(params.limit),
@@ -64,6 +69,8 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
         request=goal.request_id,
         needs_confirmation=needs_confirmation,
     )
+
+    # The log also shows the past trades that resemble a new position.
     if desk.keeps_trades and not is_add:
         trades.emit_similar_trades(desk, instrument, params.side, proposal.id)
     entry.proposal_id = proposal.id
@@ -79,10 +86,11 @@ def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
     if vote is None or goal.is_manual or goal.source == "vote":
         return _dated_text(instrument, goal.reason)
 
-    # The one that has set the entry off comes first. In mode `advisory` a vote can only veto, so it never has.
-    is_set_off_by_vote = desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at
+    # The newer of the two has triggered the entry, and comes first. In mode `advisory` that is always the target,
+    # because a vote can only veto there.
+    is_triggered_by_vote = desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at
     vote_reason = votes.reason_of(vote)
-    reasons = [vote_reason, goal.reason] if is_set_off_by_vote else [goal.reason, vote_reason]
+    reasons = [vote_reason, goal.reason] if is_triggered_by_vote else [goal.reason, vote_reason]
     return "; ".join(_dated_text(instrument, reason) for reason in reasons if reason.text)[:MAX_NOTE_CHARS]
 
 
@@ -155,15 +163,19 @@ def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) ->
     """
     goal = instrument.goal
     trade = instrument.trade
-    is_ending = trade is not None and trade.ended_by is not None
-    is_partial = goal.side == position_side and goal.max_quantity != 0 and not is_ending
+    is_trade_ending = trade is not None and trade.ended_by is not None
+    goal_keeps_some = goal.side == position_side and goal.max_quantity != 0
+    is_partial = goal_keeps_some and not is_trade_ending
 
+    # The goal's reason usually explains the exit, with two exceptions.
     reason = goal.reason
-    signal_end = instrument.signal_end
-    if trade and trade.exit_reason and not (is_partial or goal.is_manual):
-        # The goal may have changed again since the strategy gave the position up.
+    is_full_automatic_exit = not is_partial and not goal.is_manual
+    signal_end = instrument.signal_end  # when the book last stopped following a long or short signal
+    has_signal_ended_since = signal_end.side == position_side and signal_end.at >= reason.given_at
+    if is_full_automatic_exit and trade and trade.exit_reason:
+        # The goal may have changed again since the strategy gave the position up, so the reason from then is used.
         reason = trade.exit_reason
-    elif goal.side == 0 and signal_end.side == position_side and signal_end.at >= reason.given_at:
+    elif goal.side == 0 and has_signal_ended_since:
         # The goal's reason is older than the end of its signal, so it speaks for the entry and not for this exit.
         reason = TradeReason("its entry has filled after the signal ended")
     if not reason.text:

@@ -62,7 +62,8 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
 
 
 def end_deferral(desk: Desk, instrument: InstrumentState) -> None:
-    """Forget why an instrument's entries were deferred, now that it lacks none. A postponed one still waits."""
+    """Forget why an instrument's entries were deferred. Call this once it has no entry left to place."""
+    # An instrument that is postponed until the next decision may have its entries again then.
     if instrument.name not in desk.postponed:
         instrument.deferral = None
 

@@ -64,10 +64,11 @@ class Child(WorkerService):
     """Starts a process, and passes on its health, metrics and crashes."""
 
     def __init__(self, name: str, job: ChildJob, health: Health) -> None:
+        """Add the child's services to the worker's `health`. The process is not started yet."""
         self._name = name
         self._job = job
         self._report = _Report({}, {}, set(), [])
-        self._reported_s = -LATE_S
+        self._reported_s = -LATE_S  # so long ago that the child is not ready before its first report
         health.include(name, self._reported_state)
 
     def turns(self) -> Turns:
@@ -91,12 +92,12 @@ class Child(WorkerService):
             raise QuorumError(f"its process has ended with {ending} {abs(exit_code)}")
 
     def _relay_reports(self, process: ChildProcess) -> Turns:
-        """Receive the child's reports, one poll per turn. Raises QuorumError if it is silent for too long."""
+        """Receive the child's reports until the generator is closed. Raises QuorumError if it is silent too long."""
         # The silence is counted in polls and not by the clock, which also runs while both processes are suspended.
         silent_s = 0.0
         has_reported = False
         while silent_s < (HUNG_S if has_reported else START_S):
-            yield 0
+            yield 0  # the caller may stop the service here, and otherwise waits 0 s
             silent_s += POLL_S
             if self._receive(process):
                 silent_s = 0.0
@@ -156,11 +157,13 @@ def _serve(pipe: Connection) -> NoReturn:
     health = Health(job.worker)
 
     def wait_for_stop(_: threading.Event) -> None:
+        """Set `stopping` at the parent's next message, which can only be the request to stop."""
         with suppress(EOFError, OSError):  # without a parent, this process is about to exit
             pipe.recv()
             stopping.set()
 
     def send_reports(ended: threading.Event) -> None:
+        """Send the parent this process's health and metrics every `REPORT_S`, and once more when `ended` is set."""
         is_last = False
         while not is_last:
             is_last = ended.wait(REPORT_S)

@@ -45,12 +45,12 @@ class ServiceStatus(msgspec.Struct, frozen=True):
         return self.state == "running" and now - self.since >= HEALTHY_S
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether restarts have not helped for `TROUBLED_S`.
-
-        A service that runs again gets time to show that it works.
-        """
-        if not self.troubled_since or self.works(now):
+        """Return whether the service has kept failing for `TROUBLED_S`, in spite of restarts."""
+        has_failed = self.troubled_since != 0.0  # the time of the first failure since it last worked
+        if not has_failed or self.works(now):
             return False
+
+        # The time since its latest start does not count, so that it can show that it works again.
         failing_until = now if self.state == "restarting" else self.since
         return failing_until - self.troubled_since >= TROUBLED_S
 
@@ -97,6 +97,10 @@ class Health:
         return self._record_failure(service, "waiting", error, asked_s, draw)
 
     def _record_failure(self, service: str, state: State, error: str, asked_s: float, draw: float) -> float:
+        """Record and count a service's failure. Return the seconds to wait, which double with each failure in a row.
+
+        The wait is at least `asked_s`, which a server has asked for. `draw` is a random number for jitter.
+        """
         self._set_status(service, state, error, restarts=1)
         metrics.RESTARTS.labels(service).inc()
         return backoff_s(self._services[service].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
@@ -119,10 +123,13 @@ class Health:
         with self._lock:
             self._page_fields[name] = value
 
-    def include(self, process: str, state: Included) -> None:
-        """Count the `state` of another process as this worker's, under `PROCESS/NAME`. It must not block."""
+    def include(self, process: str, read_state: Included) -> None:
+        """Count a child process's services as this worker's, with the name of the process before theirs.
+
+        `read_state` returns the child's services and the reasons why it is not ready. It must not block.
+        """
         with self._lock:
-            self._included[process] = state
+            self._included[process] = read_state
 
     def _set_status(self, service: str, state: State, detail: str = "", restarts: int = 0) -> None:
         """Record a service's new state. `restarts` is 1 if it has just failed, and otherwise 0."""

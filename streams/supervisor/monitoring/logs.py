@@ -83,6 +83,7 @@ class Repeats(logging.Filter):
     """
 
     def __init__(self, exempt: str = QUORUM_LOGGER) -> None:
+        """`exempt` names the top-level logger whose messages are never suppressed."""
         super().__init__()
         self._exempt = exempt
         self._last_logged_s: dict[tuple[str, ...], float] = {}
@@ -130,6 +131,7 @@ class _Formatter(logging.Formatter):
         return line
 
     def _line(self, record: logging.LogRecord) -> str:
+        """Return the text for a record, before secrets are hidden."""
         raise NotImplementedError
 
 
@@ -137,6 +139,7 @@ class JsonFormatter(_Formatter):
     """Formats a record as one line of ASCII JSON, in which no byte can control a terminal or end the line."""
 
     def _line(self, record: logging.LogRecord) -> str:
+        """Return a record as a JSON object, with its extra fields and the traceback of its exception, if any."""
         fields: dict[str, object] = {
             "time": _time(record).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
@@ -156,6 +159,7 @@ class PlainFormatter(_Formatter):
     """Formats a record for people: time, level, logger, message, then the extra fields as `name=value`."""
 
     def _line(self, record: logging.LogRecord) -> str:
+        """Return a record as a line of plain text, followed by the indented traceback of its exception, if any."""
         extra = "".join(f" {name}={_field_text(value)}" for name, value in extra_fields(record).items())
         at = _time(record).strftime("%H:%M:%S")
         line = f"{at} {record.levelname:<8} {record.name}: {printable(record.getMessage())}{extra}"
@@ -167,6 +171,7 @@ class PlainFormatter(_Formatter):
 
 
 def _time(record: logging.LogRecord) -> datetime:
+    """Return when a record was logged, in UTC."""
     return datetime.fromtimestamp(record.created, UTC)
 
 
@@ -180,4 +185,5 @@ def extra_fields(record: logging.LogRecord) -> Mapping[str, object]:
 
 
 def _field_text(value: object) -> str:
+    """Return a number as it is, and any other value quoted and escaped, so that it cannot break the line."""
     return str(value) if isinstance(value, int | float) else json.dumps(str(value))

@@ -47,6 +47,7 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
     allowed_names = {"localhost", host.lower(), *extra_names} - {""}
 
     async def page(build_response: Callable[[], web.Response], request: web.BaseRequest) -> web.Response:
+        """Answer a request with `build_response`, unless its `Host` header is not allowed."""
         if not is_allowed_host(request.headers.get("Host", ""), allowed_names):
             return web.Response(status=HTTPStatus.MISDIRECTED_REQUEST, text=_UNKNOWN_HOST)
         return build_response()
@@ -103,8 +104,10 @@ def is_allowed_host(host: str, names: Collection[str]) -> bool:
 
 
 def _metrics_response() -> web.Response:
+    """Build the page with the metrics of this process and its children, in Prometheus' text format."""
     return web.Response(body=generate_latest(metrics.AllProcesses()), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
 def _health_response(is_good: bool, page: dict[str, object]) -> web.Response:  # noqa: FBT001 - private
+    """Build a JSON health page. Probes read only its status, which is 200 if all is well and otherwise 503."""
     return web.Response(body=msgspec.json.encode(page), status=200 if is_good else 503, content_type="application/json")

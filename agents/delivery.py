@@ -117,8 +117,11 @@ def apply_booking(desk: Desk, event: Booking) -> None:
         breakers.on_position(desk, instrument, event, position_before)
         orders.on_fill(desk, instrument, event, order)
         goals.on_fill(desk, instrument, event, order, position_before)
-        if order and order.open_quantity and not event.leaves_quantity and order.id not in instrument.orders.ended:
-            apply_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
+
+        # The venue may report a fill as an order's last, although the desk expects more.
+        is_cut_short = order is not None and order.open_quantity != 0 and not event.leaves_quantity
+        if is_cut_short and event.order not in instrument.orders.ended:
+            apply_order_end(desk, event)  # no cancel will follow
     else:
         # A payment or an adjustment has no order. An adjustment may still change the position.
         pnl = accounts.book(desk, instrument, event)
@@ -133,10 +136,11 @@ def apply_booking(desk: Desk, event: Booking) -> None:
         memory.on_round_trip(desk, instrument, sign(position_before), pnl)
     if desk.keeps_trades:
         memory.on_event(desk, event)
-    if instrument.spec.roll_to:  # at once, so that the strategy sees this moment's bar with the rolled position
+    # The roll of a future goes on at once, so that the strategy sees this moment's bar with the rolled position.
+    if instrument.spec.roll_to:
         rolls.advance_roll(desk, instrument)
 
-    # A fill that only reaches a plain goal needs no decision. It may still free headroom for others.
+    # A fill that leaves no order to place or cancel needs no decision. It may still free headroom for other entries.
     if isinstance(event, OrderFilled) and orders.is_at_rest(desk, instrument):
         orders.forget_closed_lots(desk, instrument)
     else:

@@ -153,18 +153,7 @@ class Desk:
         calendars = {instrument.calendar for instrument in traded}
         self._shared_calendar = traded[0].calendar if len(calendars) == 1 else None
 
-        # The features that the book uses, worked out once: `step` tests them at each price, to skip the others.
-        self.has_voters = bool(book.asked)
-        self.keeps_trades = book.keeps_trades
-        self.exits = book.exits.in_use
-        self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
-        reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
-        self.measures_bars = bool(began_at or reads_indicators or book.risk.sizing != "fixed_fraction")
-        """A live book always does, because its settings may change."""
-        self.awaits_answers = bool(began_at) and book.strategy.is_hosted
-        """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
-        self.watches_losses = book.breakers.measure("equity")
-        self.watches_prices = book.breakers.measure("prices")
+        self._set_feature_flags()
 
         self.events: list[Event] = []
         """What the journal record that is being applied has led to so far."""
@@ -182,6 +171,21 @@ class Desk:
         self._author = f"{book.name}/desk"
 
         self._start_state()
+
+    def _set_feature_flags(self) -> None:
+        """Work out once which features the book uses. `step` tests these at each price, to skip the unused ones."""
+        book = self.book
+        self.has_voters = bool(book.asked)
+        self.keeps_trades = book.keeps_trades
+        self.exits = book.exits.in_use
+        self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
+        reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
+        self.measures_bars = bool(self.is_live or reads_indicators or book.risk.sizing != "fixed_fraction")
+        """Whether indicators are computed. A live book always computes them, because its settings may change."""
+        self.awaits_answers = self.is_live and book.strategy.is_hosted
+        """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
+        self.watches_losses = book.breakers.measure("equity")
+        self.watches_prices = book.breakers.measure("prices")
 
     def _start_state(self) -> None:
         """Set the saved attributes to those of a new book."""
@@ -333,13 +337,19 @@ class Desk:
     @property
     def is_simulated(self) -> bool:
         """Whether the simulated exchange executes the book's orders. It fills only when prices come."""
-        return not (self.is_live and (self.has_outside_executor or self.book.accounts))
+        if not self.is_live:
+            return True
+        has_broker_accounts = bool(self.book.accounts)  # without one, a live book trades on paper
+        return not (self.has_outside_executor or has_broker_accounts)
 
     @property
     def needs_regular_decisions(self) -> bool:
         """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
-        is_supervised = self.has_voters or self.book.risk.code or not self.is_punctual
-        return bool(is_supervised or self.postponed or self.texts.unchecked_price_claims)
+        has_risk_file = self.book.risk.code is not None
+        if self.has_voters or has_risk_file or not self.is_punctual:
+            return True
+        # Any other book does only while an instrument's decision, or the check of a price in a text, is pending.
+        return bool(self.postponed or self.texts.unchecked_price_claims)
 
     def day_end(self, after: int = 0) -> int:
         """Return when the day of the daily limits ends: at the close if all markets share it, else at midnight UTC.

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from quorum.agents.breakers import losses, markets
 from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, trading_date_of
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, trading_date_of
 from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import InstrumentCalls
@@ -68,14 +68,15 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     # The next tick also ends the valuation of a new position at its fill price.
     is_valued_at_fill = instrument.fill_markup.multiple != 1.0
     has_watched_bar_closed = market.bars >= instrument.watched_bar
-    if is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed:
-        return QuietRange()
+    needs_every_tick = is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed
+    if needs_every_tick:
+        return QuietRange()  # an empty range
 
     since = market.priced_at
     if market.source == FROM_BARS:
         # If the feed of bars stays silent for two bars, a tick takes over from it.
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
-    elif market.source >= FROM_QUOTES and market.forming:
+    elif market.source in (FROM_QUOTES, FROM_TRADES) and market.forming:
         # Bars are built from ticks, so the first tick after the bar's or the session's end closes one.
         session_end = instrument.calendar.closes_at(since) if instrument.calendar else NEVER
         until = min(market.forming.end * NS_PER_S, session_end)
@@ -245,8 +246,9 @@ class RegularBars:
     def apply_moments(self, lo: int, until: int, order_bounds: OrderBounds) -> Iterator[Bars]:
         """Apply the bars from row `lo` on, and yield the bars of each moment once it is complete.
 
-        This stops before the first bar that needs the ordinary path; `next_row` is then that bar. Raises StoppedError
-        if the desk fails.
+        This stops before the first bar that arrives at or after the time `until`, that may affect an order by its
+        `order_bounds`, or that only `step` can handle. `next_row` is then that bar. Raises StoppedError if the desk
+        fails.
         """
         # This loop runs for every bar of a backtest, so attributes are read once.
         desk = self._desk
@@ -314,14 +316,15 @@ class RegularBars:
 
 
 def skip_bars(desk: Desk, block: BarBlock, order_bounds: OrderBounds) -> BarBlock:
-    """Apply a block of quiet, regular bars, and return its moments that were applied.
+    """Apply a block of punctual bars that concern neither the strategy nor an order. Return the part that was applied.
 
-    Those are all of them, unless a breaker or a voter needs a decision sooner.
+    That is the whole block, unless a circuit breaker or a voter needs a decision sooner.
     """
-    # If a stage must see each bar, they are applied one by one, until the desk has to decide.
-    if desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty:
+    must_see_each_bar = desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty
+    if must_see_each_bar:
+        # The bars are applied one by one, and any may be the last. So only a limited number of them is prepared.
         bars_per_moment = len(block.indexes)
-        max_moments = MAX_WATCHED_ROWS // bars_per_moment + 2
+        max_moments = MAX_WATCHED_ROWS // bars_per_moment + 2  # at least two, however many instruments there are
         bars = RegularBars(desk, block.frame, block.lo, block.first(max_moments).hi)
         deque(bars.apply_moments(block.lo, NEVER, order_bounds), 0)  # runs the generator to its end
         return block.first((bars.next_row - block.lo) // bars_per_moment)

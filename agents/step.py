@@ -123,7 +123,7 @@ def review_price(
     if desk.has_voters:
         consensus.on_market_data(desk, instrument, row, closed_bars)
 
-    # The last decision has said which prices and which bar it wants to see.
+    # The last decision has left a range of prices, and a number of bars, within which no order needs a review.
     market = instrument.market
     is_quiet = market.bars < instrument.watched_bar and instrument.quiet_from <= market.price <= instrument.quiet_to
     if not is_quiet:
@@ -131,8 +131,9 @@ def review_price(
     if instrument.trade and instrument.name in desk.dirty:
         goals.on_market_data(desk, instrument, instrument.trade)
 
-    # The last of the late bars ends the wait for them.
-    if desk.bars_due_at and closed_bars and not ingestion.are_bars_due(desk, desk.instruments):
+    # Live bars arrive one by one, and a decision waits for all that have ended. It is due once the last has come.
+    is_waiting_for_bars = desk.bars_due_at != 0
+    if is_waiting_for_bars and closed_bars and not ingestion.are_bars_due(desk, desk.instruments):
         agenda.decide_by(desk, desk.now)
 
 
@@ -147,9 +148,10 @@ def on_event(desk: Desk, event: Event) -> None:
     elif isinstance(event, Booking):
         breakers.on_repeat(desk, event)
 
-    # The input may have set or ended a deadline.
-    if not desk.accounts.wants_mark:
-        keep_clock_running(desk)
+    if not desk.accounts.is_mark_scheduled:
+        schedule_regular_decision(desk)
+
+    # The input may have set or ended a deadline. A decision that is due at once stays due.
     if desk.due > desk.now:
         agenda.decide_at(desk, next_deadline(desk))
 
@@ -159,8 +161,8 @@ def on_clock(desk: Desk, event: ClockTicked) -> None:
     advance_to(desk, event)
     decide(desk)
 
-    if not desk.accounts.wants_mark:
-        keep_clock_running(desk)
+    if not desk.accounts.is_mark_scheduled:
+        schedule_regular_decision(desk)
     agenda.decide_at(desk, desk.now if desk.dirty else next_deadline(desk))
 
 
@@ -336,18 +338,23 @@ def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
 def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an exit may be sent although the book still waits for a backlog, a bar or an answer."""
     # No later target could take back an operator's exit, that of a restriction, or the rest of a stopped position.
-    is_ended = instrument.trade is not None and instrument.trade.ended_by is not None
-    if is_ended or instrument.goal.is_manual or desk.restriction_on(instrument, "close"):
+    is_closing = instrument.trade is not None and instrument.trade.ended_by is not None
+    if is_closing or instrument.goal.is_manual or desk.restriction_on(instrument, "close"):
         return True
 
-    # A rule's exit needs only the bar of its instrument. Entries need all bars, because they are sized by the whole
-    # book's equity.
-    if desk.book.has_portfolio or desk.has_voters or desk.now < desk.breakers.catching_up_until:
+    # A portfolio's weights, a vote, or the rest of a backlog may still change the goal.
+    is_catching_up = desk.now < desk.breakers.catching_up_until
+    if desk.book.has_portfolio or desk.has_voters or is_catching_up:
         return False
-    # An exit that leaves a position on the same side waits too.
-    if instrument.goal.side == sign(instrument.position.quantity):
+    is_partial_exit = instrument.goal.side == sign(instrument.position.quantity)
+    if is_partial_exit:
         return False
-    return not (breakers.is_answer_awaited(desk, instrument) or ingestion.are_bars_due(desk, [instrument.primary.name]))
+
+    # A strategy's full exit needs only this instrument's bar and the answer to it. Entries wait for all bars, because
+    # they are sized by the whole book's equity.
+    if breakers.is_answer_awaited(desk, instrument):
+        return False
+    return not ingestion.are_bars_due(desk, [instrument.primary.name])
 
 
 # The clock
@@ -368,8 +375,11 @@ def advance_clock(desk: Desk, now: int) -> None:
     desk.now = now
 
 
-def keep_clock_running(desk: Desk) -> None:
-    """Ask for the next equity mark if something is reviewed at regular clock events, such as working entries."""
+def schedule_regular_decision(desk: Desk) -> None:
+    """Schedule the next equity mark if the book needs regular decisions, for example to review working entries.
+
+    A mark's timer causes a clock event, so the marks also serve as the book's heartbeat.
+    """
     if desk.open_entries or desk.needs_regular_decisions:
         accounts.request_mark(desk)
 
@@ -377,7 +387,7 @@ def keep_clock_running(desk: Desk) -> None:
 def next_deadline(desk: Desk) -> int:
     """Return the time of the book's earliest timer, at which it must decide again even if no input arrives."""
     first_timer_at, _ = desk.timers[0] if desk.timers else (NEVER, "")
-    # While bars are missing, the timers wait for the next look for them.
+    # While late bars are awaited, the timers cannot ring. The book then wakes at `bars_due_at` to check for the bars.
     deadline = desk.bars_due_at or min(first_timer_at, desk.memory.lessons.due)
     if desk.has_voters:
         deadline = min(deadline, desk.voting.due, desk.rollout.due)

@@ -220,7 +220,7 @@ def on_settings(desk: Desk, old: Book) -> None:
     # With another interval, the next clock event schedules the equity marks anew.
     if old.mark_every_min != desk.book.mark_every_min:
         accounts.mark_at = 0
-        accounts.wants_mark = True
+        accounts.is_mark_scheduled = True
 
 
 # Marking equity to market
@@ -229,7 +229,7 @@ def on_settings(desk: Desk, old: Book) -> None:
 def next_mark_at(desk: Desk) -> int:
     """Return the time from which a clock event marks equity to market: the next multiple of `mark_every_min`."""
     accounts = desk.accounts
-    if accounts.wants_mark:  # its timer is already set
+    if accounts.is_mark_scheduled:  # its timer is already set
         return accounts.mark_at
     interval_ns = desk.book.mark_every_min * NS_PER_MIN
     now_rounded_up = -(-desk.now // interval_ns) * interval_ns
@@ -242,9 +242,9 @@ def request_mark(desk: Desk) -> None:
     A backtest asks for few marks, because its equity follows from the prices until something is booked again.
     """
     accounts = desk.accounts
-    if not accounts.wants_mark:
+    if not accounts.is_mark_scheduled:
         accounts.mark_at = next_mark_at(desk)
-        accounts.wants_mark = True
+        accounts.is_mark_scheduled = True
         agenda.set_timer(desk, accounts.mark_at)
 
 
@@ -259,7 +259,7 @@ def on_timer(desk: Desk) -> bool:
         _emit_equity(desk)
     interval_ns = desk.book.mark_every_min * NS_PER_MIN
     accounts.mark_at = (desk.now // interval_ns + 1) * interval_ns
-    accounts.wants_mark = False
+    accounts.is_mark_scheduled = False
     return True
 
 

@@ -25,7 +25,7 @@ from quorum.agents.policy.sizing import SIDE_OF
 from quorum.agents.policy.suggested_levels import MAX_DISTANCE_FRACTION
 from quorum.agents.risk import approvals, decisions, proposals
 from quorum.agents.risk.entries import dry_run
-from quorum.agents.state.goals import SizedLeg
+from quorum.agents.state.goals import Goal, SizedLeg
 from quorum.agents.state.orders import OrderParams
 from quorum.agents.state.risk import PendingApproval
 from quorum.ledger.money import ZERO, exact, plain
@@ -55,7 +55,9 @@ def _why_forbidden(book: Book, request: TradeRequested) -> str:
     """Return why the book's settings do not allow a manual trade, or an empty string if they do."""
     if book.execution.route:
         return "manual trades cannot be routed; to close a routed position, kill the book"
-    only_closes = request.target == "flat" and not request.needs_confirmation  # its sender could kill the book anyway
+
+    # An operator may always close a position, since the kill switch would let them do that anyway.
+    only_closes = request.target == "flat" and not request.needs_confirmation
     if not (only_closes or book.risk.manual_trades):
         return "the book accepts no manual trades; set `risk.manual_trades: true`"
     return ""
@@ -133,7 +135,7 @@ def _start_if_allowed(
     old_trade = instrument.trade
     was_position_wanted = bool(old_goal.side or old_goal.resting_entries or manual.strategy_side(desk, instrument))
 
-    # Risk judges goals. So the request becomes the goal on trial, and the old one is put back if it fails.
+    # Risk can only check an instrument's goal. So the request becomes the goal, and is undone if it cannot go ahead.
     manual.adopt_request(desk, instrument, request)
     if request.target == "flat":
         goes_ahead = _review_exit(desk, instrument, request, confirmation, was_position_wanted=was_position_wanted)
@@ -143,16 +145,21 @@ def _start_if_allowed(
         manual.set_goal_and_trade(instrument, old_goal, old_trade)
         return
 
-    # What the old goal still waits for is rejected in that goal's name, so it is put back for a moment.
+    _reject_proposals_of(desk, instrument, old_goal)
+
+    # The entry goes through risk again at the next decision, which must not ask the person a second time.
+    if confirmation and instrument.goal.entries:
+        approvals.keep_confirmation(instrument, confirmation)
+
+
+def _reject_proposals_of(desk: Desk, instrument: InstrumentState, replaced_goal: Goal) -> None:
+    """Reject the trades of a goal that was just replaced, if they have no order yet or still wait for approval."""
+    # A rejection is logged in the name of the instrument's goal, so the replaced one is put back meanwhile.
     new_goal = instrument.goal
-    manual.set_goal_and_trade(instrument, old_goal, instrument.trade)
+    manual.set_goal_and_trade(instrument, replaced_goal, instrument.trade)
     _reject_unsent(desk, instrument, Rejection("a newer proposal takes its place"))
     approvals.cancel_all(desk, instrument, "a newer proposal takes its place")
     manual.set_goal_and_trade(instrument, new_goal, instrument.trade)
-
-    # The entry goes through risk again at the next decision, which must not ask the person a second time.
-    if confirmation and new_goal.entries:
-        approvals.keep_confirmation(instrument, confirmation)
 
 
 def _review_exit(
@@ -197,7 +204,7 @@ def _lacks_exit(desk: Desk, instrument: InstrumentState) -> bool:
 def _review_entry(
     desk: Desk, instrument: InstrumentState, request: TradeRequested, confirmation: PendingApproval | None
 ) -> bool:
-    """Size and check a manual entry, which is the goal on trial, and return whether it goes ahead now.
+    """Size and check a manual entry that has provisionally become the goal, and return whether it goes ahead now.
 
     If it does not, log its rejection or ask a person.
     """

@@ -29,7 +29,10 @@ def ask(desk: Desk, draft: QuestionAsked) -> None:
 
 
 def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
-    """Send a question to all models except the screening model. Shadows are asked and scored, but have no vote."""
+    """Send a question to all models except the cheap screening model, for one or two rounds of voting.
+
+    The *shadows* among them, such as models on trial, are asked and scored but have no vote.
+    """
     panel = panel_of(desk, draft.question)
     shadows = tuple([model for model in panel.asked if model in panel.shadows])
     draft = replace(draft, models=panel.asked, shadows=shadows)
@@ -45,11 +48,12 @@ def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
 def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsked:
     """Emit a question, start collecting votes on it, and return it as the models get it.
 
-    The models must answer `reserved_ns` before the vote ends.
+    The models must answer `reserved_ns` before the vote ends, which leaves that time for a second round.
     """
     question = replace(with_briefs(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
 
-    # The screening model was asked before the outage. Its vote is opened all the same, and ends without answers.
+    # An outage may have begun since the screening model was asked. The question is then not sent, but its vote is still
+    # opened, and ends without answers.
     if _is_skipped_in_backlog(desk, draft):
         tally.expect_votes(desk, draft)
         return question

@@ -84,6 +84,7 @@ def _instruments_by_calendar(desk: Desk) -> dict[str, list[str]]:
 
 
 def _time_to_answer_ns(book: Book) -> int:
+    """Return how long the models have to answer a question."""
     return book.analysts.deadline_s * NS_PER_S
 
 
@@ -226,7 +227,8 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     # While the market is closed, a price from its last bar stays current, even if a question has already shown it.
     calendar = instrument.calendar
     is_closed = calendar is not None and not calendar.is_open(desk.now)
-    if not is_closed or desk.bar_s > DAY_S:
+    are_bars_daily_or_shorter = desk.bar_s <= DAY_S
+    if not (is_closed and are_bars_daily_or_shorter):
         return False
     trading_since_price_ns = instrument.clock.age(price_observed_at, desk.now)
     return trading_since_price_ns < desk.bar_s * NS_PER_S
@@ -261,8 +263,11 @@ def ask_before_entries(desk: Desk) -> None:
 def _unfilled_signal_id(instrument: InstrumentState) -> str:
     """Return the id of the strategy's signal if that calls for a position which is not yet open, and otherwise ""."""
     signal = instrument.signal.latest_target
-    if signal is None or signal.is_locked_out or signal.side == 0:
+    if signal is None or signal.side == 0:
         return ""
+    if signal.is_locked_out:  # the book has given up this signal, for example after its stop was hit
+        return ""
+
     has_position = sign(instrument.routed_listing.position.quantity) == signal.side
     is_side_allowed = signal.side > 0 or instrument.is_shortable
     return signal.cause if is_side_allowed and not has_position else ""
@@ -305,8 +310,9 @@ def ask_on_request(desk: Desk, request: AnalysisRequested) -> None:
         desk.refuse(f"no model is asked about {request.instrument}: it is not traded, or has no price")
         return
 
-    # In such a book a request is the ordinary question, and its vote counts.
+    # A book that asks only on request has no other questions, so the vote on this one counts.
     if desk.book.analysts.when == "request":
+        # If the person has sent their own account, the question shows that instead of the book's.
         personal_request = request if request.account else None
         _ask_about(desk, [instrument.primary], "request", personal_request)
         return
@@ -346,7 +352,7 @@ def _ask_about(
     primaries = [instrument for instrument in instruments if instrument.primary is instrument]
     to_ask = [instrument for instrument in primaries if _is_votable(instrument, desk.now)]
 
-    # Such a book asks only where the strategy wants to open a position.
+    # With `analysts.when: entry`, the book asks only where the strategy wants to open a position.
     if desk.book.analysts.when == "entry":
         to_ask = [instrument for instrument in to_ask if _unfilled_signal_id(instrument)]
         for instrument in to_ask:
@@ -369,7 +375,7 @@ def _ask_about_instrument(
     draft = _draft_question(desk, instrument.name, sections, trigger)
     _mark_shown(desk, draft)
 
-    # The model calls are saved, and the log says so.
+    # A vote that could change nothing is not paid for. It is logged as screened out, with the models that were spared.
     if desk.book.spares_questions and is_unfamiliar(desk, instrument):
         desk.emit(
             QuestionScreened,

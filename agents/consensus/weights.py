@@ -65,4 +65,5 @@ def _moved_by_majority(current: float, proposals: Sequence[float], majority: int
 
 
 def _gross_weight(weights: Weights) -> float:
+    """Return a portfolio's gross exposure as a share of equity: its long and short weights added without sign."""
     return fsum(map(abs, weights.values()))

@@ -173,11 +173,13 @@ def dismiss(desk: Desk, command: LessonDismissed) -> None:
 
 
 def _put_in_force(desk: Desk, lesson_id: str, operator: str = "") -> None:
+    """Start to block the losing entries that a lesson describes, and log which operator, if any, has approved it."""
     desk.memory.lessons.open_lessons[lesson_id].status = "in force"
     desk.emit(LessonApplied, desk.book.name, desk.cause, lesson=lesson_id, operator=operator)
 
 
 def _end_lesson(desk: Desk, lesson_id: str, reason: Ending) -> None:
+    """Remove a lesson (a learned block on a kind of losing entry), whether proposed or in force, and log why."""
     del desk.memory.lessons.open_lessons[lesson_id]
     _reset_timer(desk.memory.lessons)
     desk.emit(LessonEnded, desk.book.name, desk.cause, lesson=lesson_id, reason=reason)

@@ -92,17 +92,21 @@ def find_losing_patterns(
         test_sample = population.summarize(group)
         p_value = min(1.0, len(candidates) * normal_tail(population.clustered_z_score(group)))
         remaining_count = len(_not_blocked(trades, [*lessons, conditions]))
-        if test_sample.mean_pct >= 0.0:
-            objection = "the later trades did not lose"
-        elif p_value > settings.max_p_value:
-            objection = "it may be chance"
-        elif remaining_count < (1 - MAX_BLOCKED_SHARE) * len(trades):
-            objection = "lessons would refuse too many trades"
-        else:
-            objection = ""
-            lessons.append(conditions)
+        keeps_enough_trades = remaining_count >= (1 - MAX_BLOCKED_SHARE) * len(trades)
+        objection = _objection(test_sample, p_value, settings, keeps_enough_trades=keeps_enough_trades)
+        if not objection:
+            lessons.append(conditions)  # the next candidates are tested without the trades that this one blocks
         patterns.append(LosingPattern(conditions, (training_sample, test_sample), p_value, objection))
     return SearchResult(groups_tried, patterns)
+
+
+def _objection(test_sample: Sample, p_value: float, settings: LessonSettings, *, keeps_enough_trades: bool) -> str:
+    """Return why entry conditions that seemed to lose have failed their test on later trades, or "" if they pass."""
+    if test_sample.mean_pct >= 0.0:
+        return "the later trades did not lose"
+    if p_value > settings.max_p_value:
+        return "it may be chance"
+    return "" if keeps_enough_trades else "lessons would refuse too many trades"
 
 
 def _group_by_conditions(trades: Iterable[TradeCase]) -> dict[Conditions, list[TradeCase]]:
@@ -157,6 +161,7 @@ class _Population:
     """All trades of one period, with which a group of them is compared. An excess is a return above their mean."""
 
     def __init__(self, trades: list[TradeCase]) -> None:
+        """Work out the trades' mean return, and how far single trades and whole days deviate from it."""
         self.trades = trades
         self.mean_return_pct = _total_return_pct(trades) / max(1, len(trades))
         self._squared_excess_sum = _sum_of_squares(trade.return_pct - self.mean_return_pct for trade in trades)
@@ -216,10 +221,12 @@ class _Population:
 
 
 def _total_return_pct(trades: list[TradeCase]) -> float:
+    """Return the sum of the trades' returns, exactly rounded so that it does not depend on their order."""
     return fsum([trade.return_pct for trade in trades])
 
 
 def _sum_of_squares(values: Iterable[float]) -> float:
+    """Return the sum of the squared values, exactly rounded so that it does not depend on their order."""
     return fsum([value * value for value in values])
 
 

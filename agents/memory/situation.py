@@ -37,7 +37,7 @@ def situation_vector(
         5 * _ratio(price - market.anchor_before, atr),  # momentum over 30 to 60 bars
         100 * _centered_rsi(market),
         12 * _ratio(market.move, sqrt(market.variance)),  # the last move, in standard deviations
-        20 * _rough_log2(256 * _ratio(atr, price)),  # volatility
+        20 * _rough_log2(256 * _ratio(atr, price)),  # volatility, in doublings from an ATR of 1/256 of the price
         60 * _ratio(price - market.peak, market.peak),  # drawdown
         32 * (regime == "trending"),
         32 * (regime == "turbulent"),
@@ -92,4 +92,4 @@ def _rough_log2(value: float) -> float:
     if value > 0.0:
         mantissa, exponent = frexp(value)  # the mantissa is from 0.5 to 1
         return exponent + 2 * mantissa - 2
-    return -MAX_COMPONENT
+    return -MAX_COMPONENT  # stands in for minus infinity, as the lowest value that a situation's vector can have

@@ -22,14 +22,17 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
     orders = instrument.orders
     by_entry_and_role: dict[tuple[str, OrderRole], list[Order]] = {}
     for order in orders.protective.values():
-        if order.is_relied_on:
+        if order.is_relied_on:  # leaves out those that are being canceled
             by_entry_and_role.setdefault((order.protects, order.params.role), []).append(order)
 
     forget_closed_lots(desk, instrument)
     for entry_id, lot in list(orders.lots.items()):
         if lot.quantity != 0 and instrument.trade:
             _copy_trade_levels(desk, instrument, instrument.trade, entry_id)
-        if lot.stop or lot.take_profit or by_entry_and_role:
+
+        # A lot that wants no protective order may still have one to cancel.
+        wants_protection = lot.stop or lot.take_profit
+        if wants_protection or by_entry_and_role:
             stops = by_entry_and_role.pop((entry_id, "stop"), [])
             _move_to_level(desk, instrument, entry_id, "stop", lot.stop, stops)
             take_profits = by_entry_and_role.pop((entry_id, "take_profit"), [])
@@ -107,7 +110,11 @@ def _move_to_level(
 
 
 def _exit_kind(trade: Trade | None, role: OrderRole, level: PriceLevel) -> ExitKind:
-    """Return what has set a level of an open position: the strategy, or for a stop perhaps one of the book's exits."""
+    """Return what has set a position's stop or take-profit, for the log: the strategy (`rule_`), or a setting."""
     if role != "stop":
         return "rule_take_profit"
-    return trade.widest_stop_kind if trade and level.price == trade.widest_stop else "rule_stop"
+
+    # The book's settings, such as a trailing stop, keep a stop of their own, which the strategy cannot widen.
+    if trade and level.price == trade.widest_stop:
+        return trade.widest_stop_kind
+    return "rule_stop"

@@ -46,12 +46,12 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
     if orders.working:
         _cancel_late_auction_orders(desk, instrument)
 
-    # Just before the day ends, entries whose fills are not known yet get their exits in advance.
+    # A book that must be flat overnight sends the exits in advance for entries whose fills are not known yet.
     is_flat_at_day_end = position == 0 and DAY_IS_ENDING in instrument.restrictions
     if is_flat_at_day_end and (instrument.position_with_entries(1) or instrument.position_with_entries(-1)):
         return _exits_for_unfilled_entries(orders)
 
-    # A working exit stays if it is not larger than wanted. One that closes everything may be, as it can only reduce.
+    # Each working exit that fits within a wanted one stays, and counts towards it. The others are canceled.
     market_exit = OrderParams("exit", -1 if position > ZERO else 1)
     closes_all = missing.get(market_exit) == abs(position)
     canceling_quantity = ZERO
@@ -59,7 +59,9 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
         if order.params.role != "exit":
             continue
         is_wanted = order.params in missing and not order.is_canceling
-        if is_wanted and (order.open_quantity <= missing[order.params] or (closes_all and order.params == market_exit)):
+        # Exits are reduce-only, so one that is too large does no harm if the whole position is to be closed anyway.
+        may_be_larger = closes_all and order.params == market_exit
+        if is_wanted and (order.open_quantity <= missing[order.params] or may_be_larger):
             missing[order.params] -= order.open_quantity
         else:
             cancel(desk, instrument, order, NOT_WANTED if position != 0 else "position closed")
@@ -84,7 +86,10 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
 
 
 def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, Decimal]:
-    """Return the exit orders that should be working, with their quantities: one at the market, and the scale-outs."""
+    """Return the exit orders that should be working, with their quantities.
+
+    Those are a market order for what the goal does not keep, and a limit order for each partial exit (scale-out).
+    """
     position = instrument.position.quantity
     if position == 0:
         return {}
@@ -100,7 +105,8 @@ def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, D
 
     # A stop that has begun to fill closes its lot. A reversal does not rely on that, and sends an exit for everything.
     is_reversal = goal.side == -side
-    if ended_by not in (None, "target") and not is_reversal:
+    is_forced_close = ended_by not in (None, "target")  # the close has begun, and not at the strategy's wish
+    if is_forced_close and not is_reversal:
         surplus -= _quantity_being_stopped(instrument.orders)
     exits = {OrderParams("exit", -side): surplus} if surplus > ZERO else {}
 
@@ -247,19 +253,22 @@ def _entry_served_by(instrument: InstrumentState, order: Order, wanted: list[Ord
 
 def _has_fitting_quantity(instrument: InstrumentState, order: Order, entry: OrderIntent) -> bool:
     """Return whether a working order's quantity lets it stay in place for a wanted entry."""
-    # An untouched resting order is replaced if its leg is sized anew, since a second order for the difference would
-    # need another stop and pay another minimum fee. Only a futures roll enters in several orders.
-    is_resting = bool(order.params.limit or order.params.trigger) and not order.has_filled
-    is_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
-    if is_resting and not (entry.leg.is_approved or is_roll):
+    is_unfilled_resting_order = bool(order.params.limit or order.params.trigger) and not order.has_filled
+    is_sized_anew = not entry.leg.is_approved  # a leg is sized again at each attempt, until risk approves it
+    is_futures_roll = instrument.trade is not None and instrument.trade.pending_roll is not None
+
+    # A resting order is replaced if its size changes, since a second one for the difference would need another stop
+    # and pay another minimum fee. Only a roll enters in several orders.
+    if is_unfilled_resting_order and is_sized_anew and not is_futures_roll:
         return order.open_quantity == entry.quantity
     return order.open_quantity <= entry.quantity
 
 
 def _cancel_forbidden_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Cancel the working entries that a restriction or the vote forbids, or that would be left without a stop."""
-    reason = desk.restriction_on(instrument, "stop", "close")
-    if instrument.orders.backoffs and wait_for_backoff(desk, instrument, "stop"):
+    reason = desk.restriction_on(instrument, "stop", "close")  # one that stops new entries, or closes positions
+    are_stop_orders_rejected = instrument.orders.backoffs and wait_for_backoff(desk, instrument, "stop")
+    if are_stop_orders_rejected:
         reason = "the venue refuses stops"
     for order in instrument.orders.working.values():
         if order.params.role != "entry":
@@ -306,23 +315,20 @@ def awaits_exit_before_reentry(instrument: InstrumentState) -> bool:
 def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a decision on an instrument would change nothing, so that its last fill needs no clock event.
 
-    That is so if a plain goal is reached, or will be by the entry that is still working. In doubt, the answer is no.
+    That is so if the goal is a bare position without stops or limit prices, and is reached or will be by the entry that
+    is still working. This only saves work, so in doubt the answer is no.
     """
     goal = instrument.goal
     orders = instrument.orders
 
     # In these books, a fill can affect more than this instrument's orders.
+    reviews_every_fill = desk.needs_regular_decisions or desk.watches_losses
+    has_exit_rules_or_auctions = desk.exits or desk.auction_targets
     has_entries_elsewhere = not desk.open_entries.keys() <= orders.working.keys()
-    if (
-        desk.needs_regular_decisions
-        or desk.watches_losses
-        or desk.exits
-        or desk.auction_targets
-        or has_entries_elsewhere
-    ):
+    if reviews_every_fill or has_exit_rules_or_auctions or has_entries_elsewhere:
         return False
 
-    # A goal is plain if it is the strategy's, has no prices to watch, and nothing is in its way.
+    # The goal must be the strategy's, have no prices to watch, and have nothing in its way.
     has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs
     is_restricted = instrument.restrictions or desk.breakers.restrictions
     has_open_issue = instrument.suspect_fills or instrument.deferral

@@ -53,7 +53,7 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
     if approval.trigger_price:
         order_type = "stop"
 
-    # Such an order and a stop entry are meant to trade at once, so neither can be post-only.
+    # A collared market order and a triggered stop entry are meant to trade at once, so neither can be post-only.
     is_meant_to_rest = bool(approval.limit_price and not approval.trigger_price)
     place_from, auction = auctions.when_to_place(desk, instrument)
 
@@ -153,15 +153,20 @@ def place_protection(
     # The venue may have changed its tick size since the level was set. It is then rounded away from the market.
     tick = instrument.spec.at(desk.now).tick_size
     price_or_distance = price or distance
-    if tick and price_or_distance and price_or_distance % tick != 0:
+    is_off_tick = tick and price_or_distance and price_or_distance % tick != 0
+    if is_off_tick:
+        away_from_market = -lot.side if role == "stop" else lot.side  # a long's stop is below it, its take-profit above
         distance = distance_on_tick(distance, tick)
-        price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
+        price = level_on_tick(price, tick, away_from_market)
+
+    # A level that came with the entry goes back to its approval. A later one goes back to the present input.
+    cause = desk.cause if exit_kind else lot.approval_id
 
     # The order is for the entry's whole quantity. The executor limits it to what is open of that entry.
     request = desk.emit(
         OrderRequested,
         instrument.name,
-        desk.cause if exit_kind else lot.approval_id,
+        cause,
         instrument=instrument.name,
         side="sell" if lot.side > 0 else "buy",
         order_type="stop" if role == "stop" else "take_profit",
@@ -217,10 +222,12 @@ def _may_act_on_news(desk: Desk, instrument: InstrumentState) -> bool:
     if not scored_texts:
         return False
 
-    # A strategy that the user has written may have read a text that came within this bar and this minute.
+    # A strategy that the user has written can read texts. One under a minute old that has come since the last bar's
+    # close is newer than that price.
     text_age_ns = desk.now - scored_texts[-1].observed_at
-    bar_age_ns = desk.now % (desk.bar_s * NS_PER_S)
-    if book.strategy.code and text_age_ns < min(NS_PER_MIN, bar_age_ns):
+    since_bar_close_ns = desk.now % (desk.bar_s * NS_PER_S)
+    has_fresh_text = text_age_ns < min(NS_PER_MIN, since_bar_close_ns)
+    if book.strategy.code and has_fresh_text:
         return True
 
     # The voters may have answered, within the last minute, a question that news has set off.

@@ -139,7 +139,8 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
 def _max_notional_in_quote_currency(desk: Desk, instrument: InstrumentState, max_notional: Decimal) -> Decimal | None:
     """Convert the cap on a position's value to the instrument's currency. Return None if nothing caps it."""
     if max_notional.is_infinite():
-        # Real executors derive the highest price of a purchase from a cap, so they get that of the account.
+        # No risk limit caps the position. An executor at a real venue derives a purchase's highest price from the
+        # cap, so it gets the one in the settings of that venue's account.
         account = desk.book.accounts.get(venue_of(instrument.name))
         if account is None:
             return None
@@ -150,7 +151,10 @@ def _max_notional_in_quote_currency(desk: Desk, instrument: InstrumentState, max
 
 
 def _max_cost_in_quote_currency(desk: Desk, instrument: InstrumentState, max_cost: Decimal) -> Decimal:
-    """Convert a share of the cash to the quote currency. It is rounded up to keep the last lot, and is never 0."""
+    """Convert the cash that a purchase may spend from the book's currency to the instrument's. The result is never 0.
+
+    It is rounded up, so that rounding cannot cut a purchase that the cash just covers.
+    """
     converted = max_cost / valuation.exchange_rate(desk, instrument)
     return plain(max(converted.quantize(COST_STEP, ROUND_UP), COST_STEP))
 
@@ -163,15 +167,19 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
     instrument = entry.instrument
     goal = instrument.goal
     retry_when = proposed_again(rejection.reason)
-    ends_manual_trade = goal.is_manual and retry_when is not When.EXIT  # it gets one try, but may wait for exits
+    waits_for_exits = retry_when is When.EXIT  # other positions are being closed, which will free headroom
+    ends_manual_trade = goal.is_manual and not waits_for_exits  # an operator's request gets only one try
 
     # A rejection that only repeats the previous one is logged once an hour, or once a bar if bars are longer.
-    # A proposal that is already in the log always gets its rejection.
-    relog_bar = 0
+    log_again_from_bar = 0
     if previous_deferral and previous_deferral.goal_cause == goal.cause:
-        relog_bar = previous_deferral.relog_bar_by_reason.get(rejection.reason, 0)
-    if instrument.market.bars >= relog_bar or entry.proposal_id or ends_manual_trade:
-        relog_bar = instrument.market.bars + retry_bars(desk.bar_s)
+        log_again_from_bar = previous_deferral.relog_bar_by_reason.get(rejection.reason, 0)
+    is_due_for_log = instrument.market.bars >= log_again_from_bar
+
+    # A proposal that is already in the log always gets its rejection, and so does an operator's request.
+    needs_answer = entry.proposal_id or ends_manual_trade
+    if is_due_for_log or needs_answer:
+        log_again_from_bar = instrument.market.bars + retry_bars(desk.bar_s)
         log_rejected_entry(desk, entry, rejection)
         # A person's confirmation ends with its proposal.
         pending = instrument.pending
@@ -179,7 +187,8 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
             request for request in pending.confirmations if request.proposal_id != entry.proposal_id
         ]
 
-    if ends_manual_trade or (retry_when is When.NEW_SIGNAL and _ends_signal(entry, rejection)):
+    is_final = ends_manual_trade or (retry_when is When.NEW_SIGNAL and _ends_signal(entry, rejection))
+    if is_final:
         has_passed_level = rejection.limit in ("stop_price", "take_profit_price")
         drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return
@@ -187,15 +196,18 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
     # Otherwise the entry stays wanted. A wait for exits keeps its first start, so that it can time out.
     deferral = instrument.deferral or Deferral(goal.cause)
     instrument.deferral = deferral
-    deferral.relog_bar_by_reason[rejection.reason] = relog_bar
-    if retry_when is When.EXIT:
+    deferral.relog_bar_by_reason[rejection.reason] = log_again_from_bar
+    if waits_for_exits:
         waiting_since = previous_deferral.awaits_exits_since if previous_deferral else 0
         deferral.awaits_exits_since = waiting_since or desk.now
     _plan_retry(desk, instrument, rejection, deferral)
 
 
 def _ends_signal(entry: OrderIntent, rejection: Rejection) -> bool:
-    """Return whether a lasting rejection of an entry ends its signal. It does only if the entry opens the position."""
+    """Return whether the book gives up a signal whose entry was rejected for a reason that waiting cannot remove.
+
+    It does if the entry would have opened the position. A rejected addition to a position leaves the signal in force.
+    """
     instrument = entry.instrument
     side = entry.params.side
     first_leg = next((leg for leg in instrument.goal.entries if leg.side == side), None)
@@ -210,13 +222,13 @@ def _ends_signal(entry: OrderIntent, rejection: Rejection) -> bool:
 def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, deferral: Deferral) -> None:
     """Ask for a decision at the first time, price or bar at which the reason for a rejection may have passed."""
     retry_when = proposed_again(rejection.reason)
-    if retry_when is When.EXIT:
+    if retry_when is When.EXIT:  # it waits for other positions to close, but not for ever
         agenda.set_timer(desk, exit_wait_ends_at(desk, instrument, deferral.awaits_exits_since), instrument)
     elif rejection.reason == "stale price":
         instrument.watch_next_price()
     elif rejection.limit == "hours" and instrument.entry_hours:
         agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
-    elif retry_when is When.LATER:
+    elif retry_when is When.LATER:  # in about an hour, at the bar from which its rejection would be logged again
         instrument.watch_close(deferral.relog_bar_by_reason[rejection.reason])
     elif retry_when is not When.EVENT:  # an event, such as a resume, causes a decision by itself
         instrument.watch_next_close()

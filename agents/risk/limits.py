@@ -78,6 +78,7 @@ class Limit:
     """Whether a higher price at the fill could break the limit."""
 
     def __init__(self, desk: Desk, name: str, value: Decimal) -> None:
+        """`name` and `value` are those of the risk setting that this limit enforces."""
         self.desk = desk
         self.name = name
         self.value = value
@@ -118,10 +119,12 @@ class WeightedLimit(Limit):
     """A risk limit on a weighted sum of notionals, such as the exposure of a group of instruments or their margin."""
 
     def __init__(self, desk: Desk, name: str, value: Decimal, weight: Weight) -> None:
+        """`weight` returns how much of this risk limit one unit of an instrument's notional uses."""
         super().__init__(desk, name, value)
         self._weights = [weight(instrument.spec) for instrument in desk.instrument_list]
 
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        """Return the instrument's weight in this risk limit, which is the same for longs and shorts."""
         return self._weights[exposure.instrument.index]
 
 
@@ -131,6 +134,7 @@ class QuantityLimit(WeightedLimit):
     depends_on_fill_price = False
 
     def capacity(self, equity: Decimal) -> Decimal:
+        """Return the maximum quantity of the symbol, which does not depend on equity."""
         return self.value
 
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
@@ -140,6 +144,7 @@ class QuantityLimit(WeightedLimit):
         return super().usage_per_notional(exposure, side) / exposure.unit_value
 
     def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal:
+        """Return this limit's usage unchanged, because its setting is a quantity too."""
         return usage
 
 
@@ -150,12 +155,15 @@ class OrderSizeLimit(Limit):
     is_temporary = True
 
     def capacity(self, equity: Decimal) -> Decimal:
+        """Return the maximum notional of one order, which does not depend on equity."""
         return self.value
 
     def usage_before_entry(self, exposure: Exposure, side: int) -> Decimal:
+        """Return 0, because a limit on the size of one order ignores the position and other orders."""
         return ZERO
 
     def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal:
+        """Return this limit's usage unchanged, because its setting is a notional too."""
         return usage
 
 
@@ -168,10 +176,12 @@ class NetExposureLimit(Limit):
     is_temporary = True
 
     def __init__(self, desk: Desk, name: str, value: Decimal, side: int) -> None:
+        """`side` is 1 to limit the net long exposure, and -1 to limit the net short exposure."""
         super().__init__(desk, name, value)
         self._limited_side = side
 
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        """Return 1 for notional on the side whose net exposure is limited, and -1 for notional that offsets it."""
         return Decimal(side * self._limited_side)
 
     def usage(self, exposure: Exposure) -> Decimal:
@@ -193,9 +203,11 @@ class CashLimit(Limit):
     """
 
     def capacity(self, equity: Decimal) -> Decimal:
+        """Return how much equity positions may tie up: all of it, less the percentage that must stay free."""
         return equity - super().capacity(equity)
 
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        """Return the equity that one unit of a new position's notional ties up: its initial margin and its fee."""
         instrument = exposure.instrument
         return _initial_margin_rate(instrument.spec) + valuation.fee_rate(self.desk, instrument, side)
 
@@ -213,12 +225,13 @@ class CashLimit(Limit):
             margined_value = converted(instrument.position.cost, valuation.exchange_rate(self.desk, instrument))
         position_usage = value - margined_value + abs(margined_value) * _initial_margin_rate(instrument.spec)
 
-        # Working entries will tie up their margin and their fees. A subclass adds its own share separately.
         unfilled_notional = exposure.notional_on(side) - abs(instrument.position.quantity) * exposure.unit_value
-        entries_usage = unfilled_notional
-        if unfilled_notional != 0:
-            margin_and_fees = unfilled_notional * CashLimit.usage_per_notional(self, exposure, side)
-            entries_usage = margin_and_fees + self._min_fee(instrument)
+        if unfilled_notional == 0:
+            return position_usage + unfilled_notional  # adding this zero keeps its decimal places
+
+        # Working entries will tie up their margin and their fees. A subclass adds its own share separately.
+        margin_and_fees = unfilled_notional * CashLimit.usage_per_notional(self, exposure, side)
+        entries_usage = margin_and_fees + self._min_fee(instrument)
         return position_usage + entries_usage
 
     def usage_before_entry(self, exposure: Exposure, side: int) -> Decimal:
@@ -232,12 +245,13 @@ class CashLimit(Limit):
 
         # A reversal frees what the old position ties up, but pays a fee to close it.
         closed_notional = abs(valuation.position_value(self.desk, instrument))
-        closing_fee = closed_notional
-        if closed_notional != 0:
-            closing_fee = closed_notional * valuation.fee_rate(self.desk, instrument, side) + min_fee
+        if closed_notional == 0:
+            return min_fee + closed_notional  # adding this zero keeps its decimal places
+        closing_fee = closed_notional * valuation.fee_rate(self.desk, instrument, side) + min_fee
         return min_fee + closing_fee
 
     def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal | None:
+        """Return the equity that stays free when `usage` is tied up, in percent; None if there is no equity."""
         return super().in_setting_unit(equity - usage, equity)
 
     def _min_fee(self, instrument: InstrumentState) -> Decimal:
@@ -249,17 +263,21 @@ class LiquidationLimit(CashLimit):
     """A risk limit that keeps enough equity for cross-margined positions to survive an adverse move of `value` %."""
 
     def capacity(self, equity: Decimal) -> Decimal:
+        """Return the whole equity, since all of it stands between cross-margined positions and their liquidation."""
         return equity
 
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
+        """Return the equity that one unit of notional needs: margin, fee, and a reserve for an adverse move."""
         return super().usage_per_notional(exposure, side) + self._reserve_rate(exposure.instrument.spec, side)
 
     def usage(self, exposure: Exposure) -> Decimal:
+        """Return the equity that an instrument ties up, plus the reserve that lets it survive an adverse move."""
         side = exposure.larger_side
         return super().usage(exposure) + exposure.notional_on(side) * self._reserve_rate(exposure.instrument.spec, side)
 
     def in_setting_unit(self, usage: Decimal, equity: Decimal) -> None:
-        return None
+        """Return None, because the equity that is tied up cannot be shown as a distance to liquidation."""
+        return
 
     def _reserve_rate(self, spec: Instrument, side: int) -> Decimal:
         """Return the equity, per unit of notional, that surviving the adverse move needs beyond the initial margin."""
@@ -274,14 +292,17 @@ class LiquidationLimit(CashLimit):
 
 
 def _is_cross_margined(spec: Instrument) -> bool:
+    """Return whether an instrument is a derivative whose positions are backed by the whole account's equity."""
     return spec.kind != "spot" and spec.margin_mode == "cross"
 
 
 def _initial_margin_rate(spec: Instrument) -> Decimal:
+    """Return the share of its notional that a new position needs as margin; 1 without leverage."""
     return ONE / spec.leverage
 
 
 def _maintenance_margin_rate(spec: Instrument) -> Decimal:
+    """Return the share of its notional that a position must keep as margin, or else be liquidated."""
     return exact(spec.maintenance_margin_pct) / 100
 
 
@@ -302,7 +323,7 @@ def limits_of(desk: Desk) -> list[Limit]:
 
 def _build_limits(desk: Desk) -> list[Limit]:
     """Build a limit for each risk setting that is on. To add a limit on size, add its line here."""
-    settings = desk.exact
+    settings = desk.exact  # the numeric limits that are set, as decimals
     limits: list[Limit] = []
 
     # Positions and exposure
@@ -328,7 +349,7 @@ def _build_limits(desk: Desk) -> list[Limit]:
 
 def _build_margin_limits(desk: Desk) -> Iterator[Limit]:
     """Yield a limit for each setting on cash and margin that is on."""
-    settings = desk.exact
+    settings = desk.exact  # the numeric limits that are set, as decimals
     if "min_cash_pct" in settings:
         yield CashLimit(desk, "min_cash_pct", settings["min_cash_pct"])
     elif desk.book.has_derivatives:  # even without a setting, their initial margin must not exceed the equity

@@ -58,5 +58,5 @@ class Accounts(Struct):
     """The checksums of an outside executor's newest fills and payments, by id. The sequencer forgets them sooner."""
     mark_at: int = 0
     """The earliest time at which equity is next marked to market; 0 before the first clock event."""
-    wants_mark: bool = True
+    is_mark_scheduled: bool = field(default=True, name="wants_mark")
     """Whether a timer is set for that mark."""

@@ -192,7 +192,9 @@ class Call(msgspec.Struct, kw_only=True):
     @property
     def is_over(self) -> bool:
         """Whether later prices no longer matter to the call. A HOLD is over once it has started."""
-        return bool(self.ended_at or self.is_superseded or (self.action == "HOLD" and not self.awaited_start_price))
+        has_started = not self.awaited_start_price
+        is_started_hold = self.action == "HOLD" and has_started
+        return self.ended_at != 0 or self.is_superseded or is_started_hold
 
     @property
     def is_scored(self) -> bool:

@@ -24,7 +24,7 @@ log = getLogger("quorum.worker")
 
 
 def tune_interpreter() -> None:
-    """Set up this process for short pauses. The command line calls this once."""
+    """Make the garbage collector pause a worker process less often. The command line calls this once."""
     tune_collector(has_batches=True)
 
 
@@ -66,6 +66,7 @@ class Probe(WorkerService):
         """The last result. Any thread may read it."""
 
     def turns(self) -> Turns:
+        """Run the check at its interval, and keep the latest result in `reason`. Each yield is a wait in seconds."""
         while True:
             yield self._every_s
             self.reason = self._check()
@@ -76,7 +77,7 @@ class Threads:
 
     def __init__(self, end_s: float | None = None) -> None:
         """`end_s` is how long to wait for threads to stop; without it, as long as they take."""
-        self._end_s = end_s
+        self._stop_timeout_s = end_s
         self.running: dict[str, tuple[threading.Thread, threading.Event]] = {}
         self.failures: dict[str, BaseException] = {}
         """What has ended the services of `run_once`, by name."""
@@ -85,6 +86,7 @@ class Threads:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Stop all threads that are still running, and wait for them."""
         self.stop(*self.running)
 
     def start(self, name: str, work: Callable[[threading.Event], None], stop: threading.Event | None = None) -> None:
@@ -106,7 +108,7 @@ class Threads:
         self.start(name, work)
 
     def stop(self, *names: str, wait: bool = True) -> None:
-        """Tell the named threads to stop, all at once. With `wait`, wait for them for at most `end_s` in total."""
+        """Tell the named threads to stop, all at once. With `wait`, wait until they end or the timeout passes."""
         stopping_threads = [self.running.pop(name) for name in names if name in self.running]
         for _, stop in stopping_threads:
             stop.set()
@@ -115,8 +117,10 @@ class Threads:
 
         began_s = time.monotonic()
         for thread, _ in stopping_threads:
-            timeout_s = self._end_s and max(0.0, began_s + self._end_s - time.monotonic())
-            thread.join(timeout_s)
+            if self._stop_timeout_s is None:
+                thread.join()
+            else:  # the timeout is for all threads together
+                thread.join(max(0.0, began_s + self._stop_timeout_s - time.monotonic()))
 
 
 def why_failed(_service: str, error: BaseException) -> str:

@@ -132,10 +132,10 @@ class SequencerMeter:
         self._seqs: dict[str, int] = {}
 
     def resume(self, seqs: Mapping[str, int]) -> None:
-        """Start counting at these journal positions."""
+        """Count new journal records from here on. `seqs` has the number of each book's last record."""
         self._seqs = dict(seqs)
         for book in seqs:
-            ENTRIES.labels(book)
+            ENTRIES.labels(book)  # creates the series, so that it shows 0 before the first record
 
     def processed(self, topics: Iterable[str]) -> None:
         """Count input records by topic."""
@@ -215,16 +215,16 @@ class DeskMeter:
                 update_gauge(event)
 
     def sent(self, now: int) -> None:
-        """Count the remembered events. At `now`, in ns, all of them have been delivered."""
+        """Count the events that the desk has emitted since the last call. By `now`, in ns, all have been delivered."""
         for (counter, book, labels), count in self._unsent_counts.items():
             counter.labels(book, *labels).inc(count)
         for book, observed_at in self._unsent_orders:
             TICK_TO_ORDER.labels(book).observe(max(0, now - observed_at) / NS_PER_S)
-        self._clear()
+        self._forget_unsent()
 
     def caught_up(self, runners: Iterable[BookInGauges]) -> None:
         """Start from recovered books: show their state, and do not count the events that they sent again."""
-        self._clear()
+        self._forget_unsent()
         for runner in runners:
             show_book(runner)
 
@@ -241,7 +241,8 @@ class DeskMeter:
             _SHOWN_GAUGES.pop(name, None)
         remove_series(DESK_LAG, {self._partition})
 
-    def _clear(self) -> None:
+    def _forget_unsent(self) -> None:
+        """Forget the events and orders that were to be counted once they are delivered."""
         self._unsent_counts.clear()
         self._unsent_orders.clear()
 
@@ -279,9 +280,11 @@ class FeedMeter:
     """Metrics of one feed."""
 
     def __init__(self, feed: str, streams: Sequence[tuple[type[Event], str]]) -> None:
-        """`streams` are the types and keys whose staleness is shown."""
+        """`streams` are pairs of an event type and a key. For each, the time since its last event is shown."""
         self._feed = feed
         self._last_event_at: dict[tuple[type[Event], str], int | None] = dict.fromkeys(streams)
+
+        # This creates the series, so that they show 0 before the first error.
         FEED_FAILURES.labels(feed)
         FEED_REFUSED.labels(feed)
 
@@ -380,7 +383,7 @@ def verdict(event: VerdictGiven | VerdictFailed) -> None:
 
 
 def model_call(provider: str, event: ModelCallEnded) -> None:
-    """Count a completed call."""
+    """Count a completed API call to a language model, with its latency, tokens and cost."""
     CALLS.labels(event.model, provider, event.outcome).inc()
     CALL_S.labels(event.model, provider).observe(event.latency_ms / 1000)
     TOKENS.labels(event.model, provider, "prompt").inc(event.prompt_tokens)
@@ -389,7 +392,7 @@ def model_call(provider: str, event: ModelCallEnded) -> None:
 
 
 def executed(events: Iterable[Event]) -> None:
-    """Count the venue's events. The executor calls this once they are on `fills`."""
+    """Count a venue's reports on orders, such as fills, by book and type. Call this once they are published."""
     for (book, kind), count in Counter((event.book, type(event).__name__) for event in events).items():
         EXECUTION.labels(book, kind).inc(count)
 

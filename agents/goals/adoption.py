@@ -1,6 +1,7 @@
-"""Turns a strategy's target into the instrument's goal, the sized position that orders then work towards.
+"""Turns a target into the instrument's goal, the sized position that orders then work towards.
 
-No order is placed here, so of several targets in a row only the last one is traded.
+No order is placed here, so of several targets in a row only the last one is traded. A target has at most one *market
+leg*, which says what to hold now. Its *resting legs* wait for a limit or a trigger price; several form a *ladder*.
 """
 
 from decimal import Decimal
@@ -17,180 +18,135 @@ from quorum.agents.state.goals import Goal, GoalSource, ReceivedTarget, SizedLeg
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.ledger.position import sign
 from quorum.schemas.events.targets import Leg, Levels, Target
-from quorum.schemas.fields import MIN_PRICE
 
 SIZE_TOLERANCE = 1e-9
 """Sizes that differ by less are the same."""
-LEVEL_PCT_RANGE = 100 * MIN_PRICE, 99.999999
-"""The least and the greatest distance of a level that lies below the price, in percent."""
 _SIZE = attrgetter("size")
 
 
-def why_legs_invalid(legs: tuple[Leg, ...]) -> str:
-    """Return why the orders (legs) that a strategy asks for are invalid together, or an empty string if
-    they are valid.
-    """
-    for leg in legs:
-        if (leg.reduces and not leg.limit) or (leg.trigger and (leg.reduces or not leg.size)):
-            return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
-        if leg.at and any(each.limit or each.trigger for each in legs):
-            return f'`at="{leg.at}"` beside a `limit` or a `trigger`; an auction trades at the market'
-        if leg.levels and (problem := _wrong_levels(leg.levels, leg.size)):
-            return problem
-    return _wrong_together(legs) if len(legs) > 1 else ""
-
-
-def is_exit(leg: Leg) -> bool:
+def closes_at_market(leg: Leg) -> bool:
     """Return whether a leg closes the whole position at once, at the market."""
     return not (leg.size or leg.waits)
 
 
-def _wrong_together(legs: tuple[Leg, ...]) -> str:
-    """Return why several legs contradict each other, or an empty string if they do not."""
-    if any(leg.at for leg in legs):
-        shares_auction = len({leg.at for leg in legs}) < len(legs)
-        return "two positions for one time; give each its own `at`" if shares_auction else ""
-
-    at_market = [leg for leg in legs if not (leg.limit or leg.trigger)]
-    sizes = [leg.size for leg in legs]
-    if len(at_market) > 1:
-        return "two positions to hold now; give all but one a `limit` or a `trigger`"
-    if at_market and not at_market[0].size and sizes.count(0.0) > 1:
-        return "FLAT both at the market and at a `limit`; keep one, or give the entry a `take_profit`"
-    if min(sizes) < 0.0 < max(sizes) and not all(leg.trigger or is_exit(leg) for leg in legs):
-        return "orders on both sides, which only stop entries can be; give each a `trigger`"
-    is_repeated = len(set(sizes)) < len(sizes)
-    return "one position twice; each names all that is held at its price, as in 0.25, 0.5" if is_repeated else ""
-
-
-def _wrong_levels(levels: Levels, size: float) -> str:
-    """Return why the stop or the take-profit of a leg with this signed size is invalid, or an empty string."""
-    if (levels.stop and levels.stop_pct) or (levels.take_profit and levels.take_profit_pct):
-        return "a level both as a price and in percent; give one of them"
-
-    # Only a long position's take-profit may be more than 100 % away.
-    least, most = LEVEL_PCT_RANGE
-    ceilings = {"stop_pct": most, "trail_pct": most, "take_profit_pct": most if size < 0.0 else 10_000}
-    for name, highest in ceilings.items():
-        percent = getattr(levels, name)
-        if percent and not least <= percent <= highest:
-            return f"a {name} of {percent:g}; give one from {least:g} to {highest}"
-    return ""
-
-
 def with_inherited_levels(earlier: Target, target: Target) -> Target:
-    """Return `target` with the stop and take-profit of an `earlier` one that it replaces, where it states none."""
-    # The earlier levels are those of the leg that would have traded first: at the market, or else the smallest.
-    with_levels = [leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size)]
-    if not with_levels:
+    """Return `target` with the stop and take-profit of an `earlier` one that it replaces, where it names none."""
+    # A scale-out's levels begin only with its fill, so they are not inherited.
+    candidates = [leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size)]
+    if not candidates:
         return target
-    source = min(with_levels, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)))
 
-    def completed(leg: Leg) -> Leg:
+    # The levels come from the leg that would have traded first: the one at the market, or else the smallest.
+    source = min(candidates, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)))
+
+    legs = []
+    for leg in target.legs:
         enters_same_side = leg.size * source.size > 0.0 and not leg.reduces
         is_limit_exit = not leg.size and leg.limit  # the position needs its stop until that fills
-        if not (enters_same_side or is_limit_exit):
-            return leg
-        return replace(leg, levels=(leg.levels or Levels()).over(source.levels))
+        if enters_same_side or is_limit_exit:
+            legs.append(replace(leg, levels=(leg.levels or Levels()).over(source.levels)))
+        else:
+            legs.append(leg)
+    return replace(target, legs=tuple(legs))
 
-    return replace(target, legs=tuple(map(completed, target.legs)))
 
-
-def adopt(
-    desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal, source: GoalSource = "strategy"
+def make_goal(
+    desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal, source: GoalSource = "strategy"
 ) -> None:
-    """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
-    target = stated.target
-    side = _side_of(instrument, target.legs)
+    """Make a target the goal that the instrument's orders work towards, and size its entries on the given equity."""
+    target = received.target
+    side = _wanted_side(instrument, target.legs)
 
     # A live book alerts if the change of side ends an entry that never filled.
     if desk.is_live and side != instrument.goal.side and source != "operator":
         missed.report_unreached(desk, instrument, "the signal has ended first")
-    reason = TradeReason(target.reason, stated.received_at, stated.cause if source == "vote" else stated.vote_id)
-    goal = Goal(target, stated.cause, stated.unit, side, source=source, timing=stated.timing, reason=reason)
-    old = _begin_goal(desk, instrument, goal, equity)
+
+    vote_id = received.cause if source == "vote" else received.vote_id
+    reason = TradeReason(target.reason, received.received_at, vote_id)
+    goal = Goal(target, received.cause, received.unit, side, source=source, timing=received.timing, reason=reason)
+    old_goal = instrument.goal
+    _replace_goal(desk, instrument, goal, equity)
 
     # At most one leg has no price. It says what to hold now.
-    resting = []
+    resting_legs = []
     for leg in target.legs:
         if leg.limit or leg.trigger:
-            resting.append(leg)
-        elif leg.size and stated.unit == "weight":
-            _hold_weight(desk, instrument, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
-            _keep_entering(instrument, old.market_leg)
+            resting_legs.append(leg)
+        elif leg.size and received.unit == "weight":
+            _hold_weight(desk, instrument, leg, abs(leg.size) * received.scale, equity, received.tolerance_pct)
+            _keep_working_entry(instrument, old_goal.market_leg)
         elif leg.size:
-            _hold_fraction(desk, instrument, leg, old, equity)
+            _hold_fraction(desk, instrument, leg, old_goal, equity)
 
-    # The other legs are sized on top of that one.
-    if len(resting) == len(target.legs):
-        _go_on_reducing(instrument, old)
-    if resting:
-        _add_resting_legs(desk, instrument, resting, old)
+    # The legs that wait for a price are sized on top of that one.
+    if len(resting_legs) == len(target.legs):
+        _keep_unfinished_exit(instrument, old_goal)
+    if resting_legs:
+        _add_resting_legs(desk, instrument, resting_legs, old_goal)
 
-    # To keep a position that is between two futures contracts, its roll must still enter.
+    # To keep a position that is between two futures contracts, the entry into the next one must still go ahead.
     if instrument.trade and instrument.trade.pending_roll and goal.max_quantity:
-        goal.market_leg = goal.market_leg or old.market_leg
+        goal.market_leg = goal.market_leg or old_goal.market_leg
     size_entries(desk, instrument, equity)
     agenda.mark_dirty(desk, instrument)
 
 
-def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Decimal) -> Goal:
-    """Put a goal without legs in place, which keeps the position and the levels of its side. Return the old goal."""
-    old = instrument.goal
+def _replace_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Decimal) -> None:
+    """Install a new goal that has no legs yet. It keeps the position and the levels of its side."""
+    old_goal = instrument.goal
     instrument.goal = goal
-    if goal.side == old.side:
-        goal.levels = old.levels
-        goal.pending_levels = old.pending_levels
+    if goal.side == old_goal.side:
+        goal.levels = old_goal.levels
+        goal.pending_levels = old_goal.pending_levels
 
-    if trade := instrument.trade:
+    trade = instrument.trade
+    if trade and trade.side != goal.side:
         # The exit will quote the reason of the target that left the position, even if newer ones follow.
-        if trade.side != goal.side:
-            if old.side == trade.side and not trade.ended_by:
-                trade.exit_reason = goal.reason
-            if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
-                instrument.trade = None
+        if old_goal.side == trade.side and not trade.ended_by:
+            trade.exit_reason = goal.reason
+        if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
+            instrument.trade = None
 
-        # The size of the position is counted in the unit of the targets, which may have changed. A former weight
-        # counts as one full position.
-        if (old.unit, goal.unit) == ("weight", "fraction"):
+    # The position's size counts in the unit of the targets, which may have changed. A former weight counts as one full
+    # position. If a size of 1 now stands for another quantity, the size is measured again.
+    if trade:
+        if (old_goal.unit, goal.unit) == ("weight", "fraction"):
             trade.size = 1.0
-        if goal.full_quantity != old.full_quantity:
+        if goal.full_quantity != old_goal.full_quantity:
             trade.size = present_size(desk, instrument, equity) or trade.size
 
     goal.max_quantity = keepable_position(instrument, goal.side).quantity
     goal.time_limit_side = goal.side
-    return old
 
 
-def _go_on_reducing(instrument: InstrumentState, old: Goal) -> None:
-    """Keep an exit that is still to be done. A target whose legs all wait for a price does not take it back."""
+def _keep_unfinished_exit(instrument: InstrumentState, old_goal: Goal) -> None:
+    """Carry the old goal's unfinished exit into the new goal, whose legs all wait for a price and do not revoke it."""
     goal = instrument.goal
     trade = instrument.trade
 
-    # The old goal cut the position down to its leg at the market, and more than that is still held.
-    was_reducing = (
-        goal.side == old.side and old.market_leg and old.market_leg.quantity == old.max_quantity < goal.max_quantity
-    )
-    if was_reducing:
-        goal.max_quantity = old.max_quantity
-        goal.market_leg = old.market_leg
-    elif trade and old.target and not (trade.pending_roll or trade.ended_by) and _has_left(old.target, trade.side):
+    # The old goal was cutting the position down to its market leg, and more than that is still open.
+    old_leg = old_goal.market_leg
+    if goal.side == old_goal.side and old_leg and old_leg.quantity == old_goal.max_quantity < goal.max_quantity:
+        goal.max_quantity = old_goal.max_quantity
+        goal.market_leg = old_leg
+        return
+
+    # Or the old target had a leg at the market that was flat or on the other side, and so closed the position.
+    if not (trade and old_goal.target) or trade.pending_roll or trade.ended_by:
+        return
+    if any(leg.size * trade.side <= 0.0 and not (leg.limit or leg.trigger) for leg in old_goal.target.legs):
         trade.ended_by = "target"
         goal.max_quantity = ZERO
 
 
-def _has_left(target: Target, side: int) -> bool:
-    """Return whether a target asks to be flat or on the other side at once."""
-    return any(leg.size * side <= 0.0 and not (leg.limit or leg.trigger) for leg in target.legs)
-
-
-def _side_of(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
-    """Return the side to be on. Stop entries and exits leave a position as it is, and any other leg names its side."""
+def _wanted_side(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
+    """Return the side that a target with these legs wants: 1 for long, -1 for short and 0 for flat."""
+    # Stop entries and limit exits leave a position as it is until they fill. Any other leg names the side.
     for leg in legs:
         if not (leg.trigger or (leg.limit and not leg.size)):
             return sign(leg.size)
 
-    # No leg names a side, so the goal keeps its own for as long as it wants a position that it holds.
+    # No leg names a side, so the present goal's stays, as long as that goal wants to keep an open position.
     side = instrument.goal.side
     return side if instrument.goal.max_quantity and keepable_position(instrument, side).quantity else 0
 
@@ -198,205 +154,226 @@ def _side_of(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
 def set_levels(goal: Goal, levels: Levels | None) -> None:
     """Set a new stop or take-profit for the whole wanted position. A level that is left out keeps its value."""
     if levels:
-        goal.levels, goal.pending_levels = levels.over(goal.levels), levels.over(goal.pending_levels)
+        goal.levels = levels.over(goal.levels)
+        goal.pending_levels = levels.over(goal.pending_levels)
 
 
-# The leg without a price
+# The market leg
 
 
-def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal, equity: Decimal) -> None:
-    """Make the goal hold a fraction of a full position now. `old` is the goal that it replaces."""
+def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: Goal, equity: Decimal) -> None:
+    """Give the new goal its market leg, which holds a fraction of a full position. It may keep, cut or enlarge one."""
     goal = instrument.goal
     legs = goal.target.legs if goal.target else ()
-    is_comparable = old.side == goal.side and old.full_quantity == goal.full_quantity
+    is_comparable = old_goal.side == goal.side and old_goal.full_quantity == goal.full_quantity
 
-    # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
-    old_legs = old.target.legs if old.target and is_comparable else ()
-    if old_legs and _legs_without_levels(instrument, old_legs) == _legs_without_levels(instrument, legs):
-        goal.market_leg = old.market_leg
-        goal.max_quantity = old.max_quantity
+    # A ladder that is repeated must not undo what its other legs have traded, or the levels that they have set.
+    old_legs = old_goal.target.legs if old_goal.target and is_comparable else ()
+    tick = instrument.spec.tick_size
+    if old_legs and _sizes_and_prices(old_legs, tick) == _sizes_and_prices(legs, tick):
+        goal.market_leg = old_goal.market_leg
+        goal.max_quantity = old_goal.max_quantity
         set_levels(goal, _changed_levels(old_legs[legs.index(leg)].levels, leg.levels))
         return
     set_levels(goal, leg.levels)
 
-    # A changed size is that share of the present equity, whatever the position was bought for.
-    wanted = abs(leg.size)
-    least_change = max(SIZE_TOLERANCE, (desk.book.exits.min_resize_pct or 0.0) / 100 - SIZE_TOLERANCE)
-    is_repeated = is_comparable and old.market_leg is not None and abs(old.market_leg.size - wanted) < SIZE_TOLERANCE
-    size, quantity = keepable_position(instrument, goal.side)
-    if instrument.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
-        # If prices have already brought the position near the wanted size, it counts as that size.
-        size = present_size(desk, instrument, equity)
-        instrument.trade.size = size if abs(wanted - size) >= least_change else wanted
+    # A change of size below `min_resize_pct` causes no trade.
+    wanted_size = abs(leg.size)
+    min_change = max(SIZE_TOLERANCE, (desk.book.exits.min_resize_pct or 0.0) / 100 - SIZE_TOLERANCE)
+    old_leg = old_goal.market_leg
+    is_repeated = is_comparable and old_leg is not None and abs(old_leg.size - wanted_size) < SIZE_TOLERANCE
 
-    if old.market_leg and is_repeated and size < wanted + SIZE_TOLERANCE:  # its entry goes on as it was sized
-        goal.market_leg = old.market_leg
-    elif quantity and wanted < size + least_change:  # it keeps or reduces the position, which needs no approval
-        goal.max_quantity = quantity if wanted > size - least_change else reduced_to(instrument, wanted)
-        goal.market_leg = SizedLeg(goal.side, wanted, quantity=goal.max_quantity, is_approved=True)
+    # A changed size is that share of the present equity, whatever the position was bought for. So the position is
+    # revalued. If prices have already brought it near the wanted size, it counts as that size.
+    size, quantity = keepable_position(instrument, goal.side)
+    if instrument.trade and quantity and not is_repeated and abs(wanted_size - size) >= min_change:
+        size = present_size(desk, instrument, equity)
+        instrument.trade.size = size if abs(wanted_size - size) >= min_change else wanted_size
+
+    if old_leg and is_repeated and size < wanted_size + SIZE_TOLERANCE:
+        # The same entry goes on as it was sized.
+        goal.market_leg = old_leg
+    elif quantity and wanted_size < size + min_change:
+        # To keep or to reduce the position needs no approval.
+        is_kept = wanted_size > size - min_change
+        goal.max_quantity = quantity if is_kept else quantity_after_reduction(instrument, wanted_size)
+        goal.market_leg = SizedLeg(goal.side, wanted_size, quantity=goal.max_quantity, is_approved=True)
     else:
-        goal.market_leg = SizedLeg(goal.side, wanted)
+        # An increase is left to the sizer and to risk.
+        goal.market_leg = SizedLeg(goal.side, wanted_size)
     goal.market_leg.levels = leg.levels
 
 
-def _legs_without_levels(instrument: InstrumentState, legs: tuple[Leg, ...]) -> list[object]:
-    """Return legs without their levels. Prices are rounded, as a split has rounded those of the goal."""
-    tick = instrument.spec.tick_size
+def _sizes_and_prices(legs: tuple[Leg, ...], tick: Decimal | None) -> list[object]:
+    """Return what identifies each leg apart from its levels. Prices are rounded, as a split rounds those of a goal."""
     return [
-        (x.size, x.reduces, *(price and to_tick(exact(price), tick) for price in (x.limit, x.trigger))) for x in legs
+        (
+            leg.size,
+            leg.reduces,
+            leg.limit and to_tick(exact(leg.limit), tick),
+            leg.trigger and to_tick(exact(leg.trigger), tick),
+        )
+        for leg in legs
     ]
 
 
-def _changed_levels(before: Levels | None, levels: Levels | None) -> Levels | None:
-    """Return only those of the levels that differ from the ones `before`."""
-    if before is None or levels is None:
+def _changed_levels(old_levels: Levels | None, levels: Levels | None) -> Levels | None:
+    """Return only those of the levels that differ from the old ones."""
+    if old_levels is None or levels is None:
         return levels
-    return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(before, name)})
+    return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(old_levels, name)})
 
 
 def _hold_weight(
     desk: Desk, instrument: InstrumentState, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float
 ) -> None:
-    """Make the goal hold a share of equity now. A position within `tolerance_pct` of equity from that is left alone."""
+    """Give the new goal its market leg, which holds a share of equity, give or take `tolerance_pct` of equity."""
     goal = instrument.goal
     goal.market_leg = SizedLeg(goal.side, weight, levels=leg.levels)
     set_levels(goal, leg.levels)
-    held = goal.max_quantity  # `_begin_goal` has set it to the position that may be kept
-    if not held:
+
+    # A new goal starts with the open position on its side as its maximum. Without one, the sizer does the rest.
+    quantity = goal.max_quantity
+    if not quantity:
         return
 
     price = exact(instrument.market.price)
-    unit = valuation.unit_value(desk, instrument, price)
-    wanted = whole_lots(instrument, exact(weight) * equity / unit) if unit > ZERO else held
-    gap = whole_lots(instrument, abs(wanted - held))
-    is_near_enough = gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(instrument, gap, price)
+    unit_value = valuation.unit_value(desk, instrument, price)
+    wanted = whole_lots(instrument, exact(weight) * equity / unit_value) if unit_value > ZERO else quantity
+    gap = whole_lots(instrument, abs(wanted - quantity))
+    is_near_enough = gap * unit_value * 100 <= equity * exact(tolerance_pct) or is_too_small(instrument, gap, price)
 
-    # An increase is left to the sizer and to risk. The other two cases need no approval.
+    # An increase is left to the sizer and to risk. To keep or to reduce the position needs no approval.
     if wanted and is_near_enough:
-        # Nothing is traded, and a late fill up to the weight may stay.
-        goal.max_quantity = max(held, wanted)
-        goal.market_leg.quantity = held
+        goal.max_quantity = max(quantity, wanted)  # a late fill up to the weight may stay
+        goal.market_leg.quantity = quantity
         goal.market_leg.is_approved = True
-    elif wanted < held:
-        goal.max_quantity = held - gap if wanted else ZERO
+    elif wanted < quantity:
+        goal.max_quantity = quantity - gap if wanted else ZERO
         goal.market_leg.quantity = goal.max_quantity
         goal.market_leg.is_approved = True
 
 
-def _keep_entering(instrument: InstrumentState, before: SizedLeg | None) -> None:
-    """Let a weight that is stated again keep its working entry. A higher price alone must not cancel that."""
+def _keep_working_entry(instrument: InstrumentState, old_leg: SizedLeg | None) -> None:
+    """Let a repeated weight keep its old market leg while its entry works. A higher price must not cancel that."""
     leg = instrument.goal.market_leg
-    is_repeated = leg and before and not leg.is_approved and (leg.key, leg.levels) == (before.key, before.levels)
-    if is_repeated and any(x.params.role == "entry" and not x.is_canceling for x in instrument.orders.working.values()):
-        instrument.goal.market_leg = before
+    if not (leg and old_leg) or leg.is_approved or (leg.key, leg.levels) != (old_leg.key, old_leg.levels):
+        return
+    working = instrument.orders.working.values()
+    if any(order.params.role == "entry" and not order.is_canceling for order in working):
+        instrument.goal.market_leg = old_leg
 
 
-def rescale(instrument: InstrumentState, stated: ReceivedTarget, scale: float) -> None:
+def rescale(instrument: InstrumentState, received: ReceivedTarget, scale: float) -> None:
     """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
     goal = instrument.goal
-    stated.scale = scale
-    if goal.unit == "weight" and goal.market_leg and not goal.market_leg.is_approved and stated.target.legs:
-        goal.market_leg.size = abs(stated.target.legs[0].size) * scale
+    received.scale = scale
+    if goal.unit == "weight" and goal.market_leg and not goal.market_leg.is_approved and received.target.legs:
+        goal.market_leg.size = abs(received.target.legs[0].size) * scale
 
 
-def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
-    """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
+def resize_delayed_reduction(desk: Desk, instrument: InstrumentState) -> None:
+    """Recompute how much to close to reach a target weight, if prices have moved before the whole exit was sent."""
     goal = instrument.goal
-    held = instrument.position_on(goal.side)
-    if goal.market_leg is None or held <= goal.max_quantity or goal.sized_seq == desk.priced_seq:
+    quantity = instrument.position_on(goal.side)
+    is_sized_at_latest_prices = goal.sized_seq == desk.priced_seq
+    if goal.market_leg is None or quantity <= goal.max_quantity or is_sized_at_latest_prices:
         return
 
-    # An exit that is already under way keeps its size.
-    exits = (
-        x.open_quantity for x in instrument.orders.working.values() if x.params.role == "exit" and not x.is_canceling
-    )
-    sent = sum(exits, ZERO)
-    if sent and held - goal.max_quantity - sent < instrument.spec.lot_size:
-        return
-    unit = valuation.unit_value(desk, instrument, exact(instrument.market.price))
-    if unit <= ZERO:
+    # An exit that is already under way in full keeps its size.
+    being_closed = ZERO
+    for order in instrument.orders.working.values():
+        if order.params.role == "exit" and not order.is_canceling:
+            being_closed += order.open_quantity
+    if being_closed and quantity - goal.max_quantity - being_closed < instrument.spec.lot_size:
         return
 
-    wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(valuation.equity(desk), ZERO) / unit)
-    to_sell = whole_lots(instrument, max(held - wanted, ZERO))
+    unit_value = valuation.unit_value(desk, instrument, exact(instrument.market.price))
+    if unit_value <= ZERO:  # there is no price or no exchange rate
+        return
+    wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(valuation.equity(desk), ZERO) / unit_value)
+    to_close = whole_lots(instrument, max(quantity - wanted, ZERO))
 
     # A weight that is worth less than one lot closes the whole position.
-    goal.max_quantity = wanted and held - to_sell
+    goal.max_quantity = quantity - to_close if wanted else wanted
     goal.market_leg.quantity = goal.max_quantity
     goal.market_leg.is_approved = True
 
 
-def reduced_to(instrument: InstrumentState, size: float) -> Decimal:
+def quantity_after_reduction(instrument: InstrumentState, size: float) -> Decimal:
     """Return the quantity to keep when a position is reduced to `size`, which is in the unit of the strategy's target.
 
-    Neither the part that is closed nor the part that is kept may be below the venue's minimum order size. If that
-    leaves nothing to close, the whole quantity is kept.
+    Neither what is closed nor what is kept may be below the venue's minimum order. If that leaves nothing to close,
+    the whole quantity is kept.
     """
-    held_size, held = keepable_position(instrument, instrument.goal.side)
+    open_size, quantity = keepable_position(instrument, instrument.goal.side)
     if not size:
         return ZERO
-    if size >= held_size:
-        return held
+    if size >= open_size:
+        return quantity
 
     # What is kept must still be worth the venue's minimum at its stop, or that stop could not be placed.
     spec = instrument.spec
     price = abs(exact(instrument.market.price))
     stop = instrument.trade.stop if instrument.trade else None
-    least_kept = max(spec.lot_size, spec.min_notional / spec.multiplier / min(price, stop or price))
+    min_kept = max(spec.lot_size, spec.min_notional / spec.multiplier / min(price, stop or price))
 
-    closed = to_step(held * exact(1.0 - size / held_size), spec.lot_size)
-    closed = min(closed, whole_lots(instrument, held - least_kept))
-    return held if is_too_small(instrument, closed, price) else held - closed
-
-
-# The legs that wait for a price
+    to_close = to_step(quantity * exact(1.0 - size / open_size), spec.lot_size)
+    to_close = min(to_close, whole_lots(instrument, quantity - min_kept))
+    return quantity if is_too_small(instrument, to_close, price) else quantity - to_close
 
 
-def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old: Goal) -> None:
-    """Add a target's legs that wait for a price to the goal, as entries and as scale-outs."""
+# The resting legs
+
+
+def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old_goal: Goal) -> None:
+    """Add a target's legs that wait for a price to the new goal, as entries and as scale-outs."""
     goal = instrument.goal
-    held_size, held = keepable_position(instrument, goal.side)
-    size_now = goal.market_leg.size if goal.market_leg else 0.0
-    is_reducing = goal.market_leg is not None and goal.max_quantity < held
-    base_size = size_now if is_reducing else max(held_size, size_now)  # once the leg at the market has traded
+    open_size, open_quantity = keepable_position(instrument, goal.side)
+
+    # The resting legs build on the size that the position has once the market leg has traded.
+    market_size = goal.market_leg.size if goal.market_leg else 0.0
+    is_reducing = goal.market_leg is not None and goal.max_quantity < open_quantity
+    base_size = market_size if is_reducing else max(open_size, market_size)
 
     for leg in legs:
-        sized = _on_ticks(desk, instrument, leg)
-        is_own_side = sized.side == goal.side
+        sized = _rounded_leg(leg, goal.side, instrument.spec.at(desk.now).tick_size)
+        is_on_goals_side = sized.side == goal.side
 
         # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.
-        is_held = abs(sized.size - held_size) < SIZE_TOLERANCE or _is_filling(instrument, sized)
-        if is_own_side and (is_held or not sized.size):
+        is_reached = abs(sized.size - open_size) < SIZE_TOLERANCE or _is_filling(instrument, sized)
+        if is_on_goals_side and (is_reached or not sized.size):
             set_levels(goal, leg.levels)
 
         # A leg is an exit, an entry that is still ahead, or a step of a ladder that the position already covers.
         if leg.reduces or not leg.size:
-            if is_own_side:
+            if is_on_goals_side:
                 goal.scale_outs.append(sized)
-        elif not is_own_side or sized.size > base_size + SIZE_TOLERANCE:
+        elif not is_on_goals_side or sized.size > base_size + SIZE_TOLERANCE:
             goal.resting_entries.append(sized)
-        elif sized.size > size_now:
+        elif sized.size > market_size:
             goal.filled_entries.append(sized)
     goal.resting_entries.sort(key=_SIZE)
     goal.scale_outs.sort(key=_SIZE, reverse=True)
+    _inherit_stop_entry_levels(goal, old_goal)
 
-    # The first entry of a new position opens with all levels that were stated so far.
-    _inherit_levels(goal, old)
-    if goal.resting_entries and goal.side and not (held or goal.market_leg):
-        set_levels(goal, goal.resting_entries[0].levels)
-        goal.resting_entries[0].levels = goal.levels
-    _keep_approved(instrument, old)
+    # The first entry of a new position opens with all levels that were named so far.
+    if goal.resting_entries and goal.side and not (open_quantity or goal.market_leg):
+        first_entry = goal.resting_entries[0]
+        set_levels(goal, first_entry.levels)
+        first_entry.levels = goal.levels
+
+    _keep_approved_quantities(goal, old_goal)
     size_scale_outs(instrument)
 
 
-def _on_ticks(desk: Desk, instrument: InstrumentState, leg: Leg) -> SizedLeg:
-    """Return a resting leg with its side, and with its prices rounded to ticks away from the market."""
-    tick = instrument.spec.at(desk.now).tick_size
-    side = sign(leg.size) or instrument.goal.side
+def _rounded_leg(leg: Leg, goal_side: int, tick: Decimal | None) -> SizedLeg:
+    """Return a target's resting leg as a goal's leg: with its side, and its prices on ticks away from the market."""
+    side = sign(leg.size) or goal_side  # an exit to flat has no sign
 
-    # An exit's order goes against the side of its position.
-    direction = -side if leg.reduces or not leg.size else side
-    limit = level_on_tick(exact(leg.limit), tick, -direction) if leg.limit else None
+    # An exit's order goes against the side of its position. A buy limit is rounded down, and a buy trigger up.
+    order_side = -side if leg.reduces or not leg.size else side
+    limit = level_on_tick(exact(leg.limit), tick, -order_side) if leg.limit else None
     trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
     return SizedLeg(side, abs(leg.size), limit, trigger, leg.levels)
 
@@ -407,32 +384,32 @@ def _is_filling(instrument: InstrumentState, leg: SizedLeg) -> bool:
     return any(order.has_filled and order.params.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
 
 
-def _inherit_levels(goal: Goal, old: Goal) -> None:
-    """Keep the stop and take-profit of a stop entry if the strategy moves its trigger without stating them again."""
+def _inherit_stop_entry_levels(goal: Goal, old_goal: Goal) -> None:
+    """Keep the stop and take-profit of a stop entry if the strategy moves its trigger without naming them again."""
     for side in 1, -1:
-        if side in (goal.side, old.side):  # the goal itself remembers the levels of its own side
+        if side in (goal.side, old_goal.side):  # the goal itself remembers the levels of its side
             continue
-        new = next((leg for leg in goal.resting_entries if leg.side == side), None)
-        before = next((leg for leg in old.resting_entries if leg.side == side), None)
-        if new and before:
-            new.levels = new.levels.over(before.levels) if new.levels else before.levels
+        new_leg = next((leg for leg in goal.resting_entries if leg.side == side), None)
+        old_leg = next((leg for leg in old_goal.resting_entries if leg.side == side), None)
+        if new_leg and old_leg:
+            new_leg.levels = new_leg.levels.over(old_leg.levels) if new_leg.levels else old_leg.levels
 
 
-def _keep_approved(instrument: InstrumentState, old: Goal) -> None:
-    """Let an entry that is stated again keep its quantity, so that its order keeps its place in the queue."""
-    approved = {leg.key: leg for leg in old.resting_entries if leg.is_approved}
-    for leg in instrument.goal.resting_entries:
-        before = approved.get(leg.key)
-        if before and before.levels == leg.levels and old.full_quantity == instrument.goal.full_quantity:
-            leg.quantity = before.quantity
+def _keep_approved_quantities(goal: Goal, old_goal: Goal) -> None:
+    """Let a resting entry that a new target repeats keep its quantity, so that its order keeps its queue priority."""
+    approved_legs = {leg.key: leg for leg in old_goal.resting_entries if leg.is_approved}
+    for leg in goal.resting_entries:
+        old_leg = approved_legs.get(leg.key)
+        if old_leg and old_leg.levels == leg.levels and old_goal.full_quantity == goal.full_quantity:
+            leg.quantity = old_leg.quantity
             leg.is_approved = True
-            leg.price = before.price
-            leg.stop = before.stop
-            leg.take_profit = before.take_profit
-            leg.vote_factor = before.vote_factor
+            leg.price = old_leg.price
+            leg.stop = old_leg.stop
+            leg.take_profit = old_leg.take_profit
+            leg.vote_factor = old_leg.vote_factor
 
 
 def size_scale_outs(instrument: InstrumentState) -> None:
     """Compute how much of the position is to remain after each of its partial limit exits."""
     for leg in instrument.goal.scale_outs:
-        leg.quantity = reduced_to(instrument, leg.size)
+        leg.quantity = quantity_after_reduction(instrument, leg.size)

@@ -1,7 +1,7 @@
 """Applies the `exits` settings to an open position: they may move its stop or close it.
 
-`moves.py` has the exit rules. They also work while the book is paused. All entries of a position share one stop and one
-take-profit.
+`moves.py` has the exit rules. Each yields *moves*, which are requests to tighten the stop or to close at some price or
+time. The rules also work while the book is paused. All entries of a position share one stop and one take-profit.
 """
 
 from collections.abc import Callable, Iterable
@@ -28,69 +28,85 @@ from quorum.schemas.events.execution import ExitKind
 
 @cache
 def _exit_function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
-    """Return the exit that a row of `EXITS` names as `file.function`."""
+    """Return the exit rule that a row of `EXITS` names as `file.function`."""
     file, _, name = path.partition(".")
     function: Callable[..., Iterable[Move]] = getattr(import_module(f"quorum.agents.goals.{file}"), name)
     return function
 
 
-def follow(desk: Desk, instrument: InstrumentState) -> None:
+def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the exit rules whose price or time has been reached, and ask for a decision at the next such price or time.
 
-    Levels are compared as floats, as in `step.on_market_data`.
+    The rules see prices multiplied by the position's side, so higher is always better. Prices are compared as floats,
+    like those that cause a decision.
     """
+    # The rules apply only to an open position that the goal keeps. One whose entry has outrun its cancel is not kept.
     trade = instrument.trade
-    if not (trade and trade.exit_state and instrument.goal.side == trade.side) or trade.ended_by or trade.pending_roll:
+    if trade is None or trade.exit_state is None or trade.ended_by or trade.pending_roll:
         return
-    if not instrument.goal.max_quantity:  # an entry has outrun its cancel, and is closed anyway
+    if instrument.goal.side != trade.side or not instrument.goal.max_quantity:
         return
-    exit_state = trade.exit_state
 
     # The ATR is fixed for the life of the position, as soon as it can be measured.
+    exit_state = trade.exit_state
     exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
 
     # The stop follows the best price since the last decision, even if the price has fallen back since.
-    current = describe(desk, instrument, trade, exit_state)
-    best = following.best_price(desk, instrument, trade)
-    if best is not None:
-        at_best = current._replace(price=trade.side * exact(best) or exit_state.first_price)
-        current = current._replace(stop=_follow_with_stop(desk, trade, at_best))
+    current = _position_view(desk, instrument, trade, exit_state)
+    best_price = following.best_price(desk, instrument, trade)
+    if best_price is not None:
+        at_best_price = current._replace(price=trade.side * exact(best_price) or exit_state.first_price)
+        current = current._replace(stop=_tighten_stop(desk, trade, at_best_price))
 
-    # A rule closes the position only at the last price. Without one, NaN reaches no level.
-    last = following.last_price(desk, instrument, trade)
-    price = nan if last is None else trade.side * last
-    for move in reversed(_moves(desk, current)):  # the last wins a tie
-        if isinstance(move, Close) and (price >= float(move.at_or_above) or move.due <= desk.now):
-            _close(desk, instrument, exit_state, move)
+    # A rule closes the position only at the last price. Without one, NaN reaches no level, and only the time counts.
+    last_price = following.last_price(desk, instrument, trade)
+    signed_price = nan if last_price is None else trade.side * last_price
+    for move in reversed(_requested_moves(desk, current)):  # the last rule wins a tie
+        if isinstance(move, Close) and (signed_price >= float(move.at_or_above) or move.due <= desk.now):
+            exit_state.exit_kind = _checked_kind(move)
+            exit_state.reason = move.reason
+            give_up(desk, instrument, exit_state.side, "exit")
             return
-    _watch_next_move(desk, instrument, describe(desk, instrument, trade, exit_state))
+    _watch_next_move(desk, instrument, _position_view(desk, instrument, trade, exit_state))
 
 
-def _follow_with_stop(desk: Desk, trade: Trade, at_best: OpenPosition) -> Decimal:
-    """Tighten the stop as far as the best price calls for, and return it, signed."""
-    stop = at_best.stop
-    for move in _moves(desk, at_best):
-        if isinstance(move, Tighten) and float(at_best.price) >= float(move.at_or_above) and move.stop > stop:
-            _tighten(trade, move)
+def _tighten_stop(desk: Desk, trade: Trade, view: OpenPosition) -> Decimal:
+    """Tighten a position's stop as far as the exit rules ask at the price in `view`, and return the resulting stop.
+
+    The prices of `view`, of the moves and of the result are multiplied by the position's side, so higher is tighter.
+    Raises ValueError if a rule has forgotten that.
+    """
+    stop = view.stop
+    for move in _requested_moves(desk, view):
+        if isinstance(move, Tighten) and float(view.price) >= float(move.at_or_above) and move.stop > stop:
+            if trade.side < 0 and move.stop > ZERO:
+                raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
+            trade.widest_stop = plain(abs(move.stop))
+            trade.widest_stop_kind = _checked_kind(move)
             stop = move.stop
     return stop
 
 
-def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: ExitState) -> OpenPosition:
-    """Build the view of a position that exit rules receive."""
+def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: ExitState) -> OpenPosition:
+    """Build the view of a position that exit rules receive. Its prices are multiplied by the position's side."""
     side = trade.side
     spec = instrument.spec
-    fees = desk.book.venue.at(instrument.name)
-    first = float(exit_state.first_price)
     stop = tighter_stop(side, trade.stop, trade.widest_stop)
+    last_price = following.last_price(desk, instrument, trade)
 
-    # The costs of the entry and of the exit, as shares of the price. The cap of 50 % keeps `break_even` finite.
-    paid, due = (side * exact(min(fees.in_bps(spec, first, way), 5_000.0)) / 10_000 for way in (side, -side))
+    # The position breaks even where its exit, less that exit's costs, repays its entry with that entry's costs. Both
+    # costs are shares of the price, signed by the side. The cap of 50 % keeps the result finite.
+    costs = desk.book.venue.at(instrument.name)
+    first_price = float(exit_state.first_price)
+    entry_cost = side * exact(min(costs.in_bps(spec, first_price, side), 5_000.0)) / 10_000
+    exit_cost = side * exact(min(costs.in_bps(spec, first_price, -side), 5_000.0)) / 10_000
+    break_even = side * instrument.entry_price() * (1 + entry_cost) / (1 - exit_cost)
+
     return OpenPosition(
         position=exit_state,
         instrument=spec.at(desk.now),
-        price=side * exact(following.last_price(desk, instrument, trade) or 0.0) or exit_state.first_price,
-        break_even=side * instrument.entry_price() * (1 + paid) / (1 - due),
+        price=side * exact(last_price) if last_price else exit_state.first_price,
+        break_even=break_even,
         stop=side * stop if stop else ANY_PRICE,
         settings=desk.book.exits,
         now=desk.now,
@@ -98,27 +114,28 @@ def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: 
     )
 
 
-def _moves(desk: Desk, current: OpenPosition) -> list[Move]:
-    """Return the moves that the book's exits ask for."""
+def _requested_moves(desk: Desk, view: OpenPosition) -> list[Move]:
+    """Call each of the book's exit rules on a position, and return all their requests to tighten its stop or close."""
     moves: list[Move] = []
     for setting, value in desk.exits.items():
-        moves += _exit_function(EXITS[setting].function)(current, value)
+        moves += _exit_function(EXITS[setting].function)(view, value)
     return moves
 
 
-def _watch_next_move(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> None:
+def _watch_next_move(desk: Desk, instrument: InstrumentState, view: OpenPosition) -> None:
     """Ask for a decision at the nearest price, and at the earliest time, at which an exit rule will act."""
-    moves = _moves(desk, current)
+    moves = _requested_moves(desk, view)
 
     # Prices can be skipped only if every rule names its prices in advance, and the ATR that they rest on is known.
-    can_skip = current.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
-    level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
-    just_before = nextafter(level, -inf)  # the level itself must cause a decision too
-    side = current.position.side
+    # Otherwise every price counts. The rules' prices are multiplied by the side, so the lowest is reached first.
+    can_skip = view.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
+    signed_level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
+    just_before = nextafter(signed_level, -inf)  # the level itself must cause a decision too
+    side = view.position.side
     following.watch_gain(desk, instrument, side, side * just_before)
 
-    due_times = (move.due for move in moves if isinstance(move, Close))
-    agenda.set_timer(desk, min(due_times, default=NEVER), instrument)
+    close_times = (move.due for move in moves if isinstance(move, Close))
+    agenda.set_timer(desk, min(close_times, default=NEVER), instrument)
 
 
 def _checked_kind(move: Tighten | Close) -> ExitKind:
@@ -126,16 +143,3 @@ def _checked_kind(move: Tighten | Close) -> ExitKind:
     if move.kind not in get_args(ExitKind):
         raise ValueError(f"an exit's kind is {move.kind!r}; use one of {', '.join(get_args(ExitKind))}")
     return move.kind
-
-
-def _tighten(trade: Trade, move: Tighten) -> None:
-    if trade.side < 0 and move.stop > ZERO:
-        raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
-    trade.widest_stop = plain(abs(move.stop))
-    trade.widest_stop_kind = _checked_kind(move)
-
-
-def _close(desk: Desk, instrument: InstrumentState, exit_state: ExitState, move: Close) -> None:
-    exit_state.exit_kind = _checked_kind(move)
-    exit_state.reason = move.reason
-    give_up(desk, instrument, exit_state.side, "exit")

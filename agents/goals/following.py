@@ -25,41 +25,51 @@ def last_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float |
     Return None if there has been no such price since the position opened, or since a split.
     """
     market = instrument.market
-    price, at = (market.price, market.priced_at) if follows_ticks(desk) else (market.close, market.closed_at)
-    return price if at >= trade.opened_at and at > market.actions.get("split", 0) else None
+    if follows_ticks(desk):
+        price, priced_at = market.price, market.priced_at
+    else:
+        price, priced_at = market.close, market.closed_at
+    split_at = market.actions.get("split", 0)
+    return price if priced_at >= trade.opened_at and priced_at > split_at else None
 
 
 def best_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the most favorable price since the trailing stop was last updated, or None if there has been none."""
-    return _better(trade.side, trade.best_price, last_price(desk, instrument, trade))
+    return _better_price(trade.side, trade.best_price, last_price(desk, instrument, trade))
 
 
 def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
-    """Record the most favorable price of the latest market event, so that the trailing stop's next update cannot miss
-    it.
-    """
+    """Record the most favorable price of the latest market event, so that a trailing stop cannot miss it."""
     trade.best_price = best_price(desk, instrument, trade)
     row = instrument.market.row
+    if not (follows_ticks(desk) and row and row[0] == BAR):
+        return
 
-    # A bar's high or low stands in for its ticks, if the position was held for at least nine tenths of the bar.
-    if follows_ticks(desk) and row and row[0] == BAR:
-        _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
-        held_ns = instrument.clock.age(trade.opened_at, ended_at)
-        if 10 * held_ns >= 9 * instrument.clock.age(ended_at - int(length_ns), ended_at) > 0:  # held from its open
-            trade.best_price = _better(trade.side, trade.best_price, high if trade.side > 0 else low)
+    # A book that follows ticks has got a bar. Its high or low stands in for them, if the position was open for at least
+    # nine tenths of the bar. Otherwise that extreme may well be from before the entry.
+    _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
+    position_age_ns = instrument.clock.age(trade.opened_at, ended_at)
+    bar_trading_ns = instrument.clock.age(ended_at - int(length_ns), ended_at)
+    if bar_trading_ns > 0 and 10 * position_age_ns >= 9 * bar_trading_ns:
+        trade.best_price = _better_price(trade.side, trade.best_price, high if trade.side > 0 else low)
 
 
-def _better(side: int, one: float | None, other: float | None) -> float | None:
-    return other if one is None or (other is not None and side * other > side * one) else one
+def _better_price(side: int, one: float | None, other: float | None) -> float | None:
+    """Return the higher of two prices for a long position, and the lower for a short. None is ignored."""
+    if one is None:
+        return other
+    return other if other is not None and side * other > side * one else one
 
 
 def watch_gain(desk: Desk, instrument: InstrumentState, side: int, level: float) -> None:
-    """Arrange for the exit rules to run again when the price passes `level` in the position's favor."""
+    """Ask for a decision, which runs the exit rules, when the price passes `level` in the position's favor."""
     market = instrument.market
     if not follows_ticks(desk) and side * market.price > side * level:
-        instrument.watch_next_close()  # only a tick is beyond it, and so will be many more
+        # A tick is already beyond the level, but only closes count. Watching the level would decide on every tick.
+        instrument.watch_next_close()
     elif follows_ticks(desk) and market.row and market.row[0] == BAR:
-        instrument.watch_next_price()  # the next bar may pass it and close below
+        # The prices come as bars, and the next one may pass the level with its high or low, yet close short of it.
+        instrument.watch_next_price()
     elif side > 0:
         instrument.watch_above(level)
     else:
@@ -67,20 +77,19 @@ def watch_gain(desk: Desk, instrument: InstrumentState, side: int, level: float)
 
 
 def trailing_distances(
-    desk: Desk, instrument: InstrumentState, rules_pct: float | None, atr: Decimal
+    desk: Desk, instrument: InstrumentState, strategy_pct: float | None, atr: Decimal
 ) -> tuple[Trail, ...]:
-    """Return the trailing distances of a stop that follows ticks, from the rule's `trail_pct` and the
-    `exits` settings.
-    """
+    """Return each distance at which a stop trails ticks: the strategy's percentage, and those in the book's `exits`."""
     settings = desk.book.exits
     tick = instrument.spec.at(desk.now).tick_size
 
-    # Both are converted from ATRs to price distances, and are None while there is no ATR.
-    distance, gain = (
-        plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
-        for atrs in (settings.trail_atr, settings.trail_after_atr)
-    )
-    trails = [Trail(distance=plain(exact(rules_pct)), in_percent=True)] if rules_pct else []
+    # Two settings count in ATRs: the distance, and the gain after which trailing begins. Both wait for a measured ATR.
+    distance = plain(to_tick(exact(settings.trail_atr) * atr, tick)) if settings.trail_atr and atr else None
+    gain = plain(to_tick(exact(settings.trail_after_atr) * atr, tick)) if settings.trail_after_atr and atr else None
+
+    trails = []
+    if strategy_pct:
+        trails.append(Trail(distance=plain(exact(strategy_pct)), in_percent=True))
     if distance:
         trails.append(Trail(distance=distance, after_gain=gain))
 

@@ -9,13 +9,14 @@ from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
-from quorum.agents.state.goals import PriceLevel, SizedLeg, Trade
+from quorum.agents.state.goals import Goal, PriceLevel, SizedLeg, Trade
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.targets import Levels
 
 TICK_TRAIL_STEP = Decimal("0.05")
-"""Least move of a stop that trails ticks, as a share of its distance. Following each tick would flood the venue."""
-_NONE = Levels()
+"""A stop that trails ticks moves by at least this share of its distance. Following each tick would flood the venue."""
+_NO_LEVELS = Levels()
 
 
 def tighter_stop(side: int, one: Decimal | None, other: Decimal | None) -> Decimal | None:
@@ -25,181 +26,193 @@ def tighter_stop(side: int, one: Decimal | None, other: Decimal | None) -> Decim
     return one if (one > other) == (side > 0) else other
 
 
-def level_price(trigger: PriceLevel | None, fill: Decimal, way: int) -> Decimal | None:
-    """Convert a stop or a take-profit to a price.
+def level_price(level: PriceLevel | None, fill_price: Decimal, direction: int) -> Decimal | None:
+    """Return a stop or a take-profit as a price. A distance lies above the fill price (`direction` 1) or below (-1)."""
+    if level is None:
+        return None
+    return level.price or fill_price + direction * (level.distance or ZERO)
 
-    A distance is added to the fill price (`way` 1) or subtracted (-1).
-    """
-    return (trigger.price or fill + way * (trigger.distance or ZERO)) if trigger else None
+
+def atr_distance(instrument: InstrumentState, atrs: float, tick: Decimal | None) -> Decimal:
+    """Convert a multiple of the average true range to a price distance in whole ticks. A flat market still gets one."""
+    distance = max(atrs * instrument.market.atr, MIN_DISTANCE * abs(instrument.market.price))
+    return plain(to_tick(exact(distance), tick))
 
 
 # Entries
 
 
-def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price: Decimal) -> None:
+def set_entry_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price: Decimal) -> None:
     """Set an entry's expected fill price, and the stop and take-profit that it would have as a new position.
 
-    Of several stops, the nearest is used. An approved resting entry keeps its values, so its order need not be
-    replaced.
+    `price` is the last market price.
     """
+    # An approved resting entry keeps its values, so that its order need not be replaced.
     goal = instrument.goal
-    side = leg.side
     if leg.is_approved and leg.price and leg is not goal.market_leg:
         return
 
     # It is expected to fill at its trigger if that is still ahead, and never beyond its limit.
+    side = leg.side
     if leg.trigger and side * (leg.trigger - price) > ZERO:
         price = leg.trigger
     if leg.limit and side * (price - leg.limit) > ZERO:
         price = leg.limit
     leg.price = price
 
-    levels = _stated_levels(instrument, leg)
-    tick = instrument.spec.at(desk.now).tick_size
-
     # A vote for this side may suggest levels too. Its `target_price` is a take-profit.
+    requested = _requested_levels(goal, leg)
     vote = supporting_vote(desk, instrument, side) if instrument.signal.vote else None
-    leg.stop = _own_stop(desk, instrument, leg, levels, vote.stop_price if vote else None, tick)
-    leg.take_profit = _own_take_profit(desk, instrument, leg, levels, vote.target_price if vote else None, tick)
+    tick = instrument.spec.at(desk.now).tick_size
+    book = desk.book
+    leg.stop = _entry_stop(book, instrument, leg, requested, vote.stop_price if vote else None, tick)
+    leg.take_profit = _entry_take_profit(book, instrument, leg, requested, vote.target_price if vote else None, tick)
 
 
-def _stated_levels(instrument: InstrumentState, leg: SizedLeg) -> Levels:
-    """Return the stop and the take-profit that the target names for an entry."""
-    goal = instrument.goal
-    return (goal.levels if leg is goal.market_leg else leg.levels) or _NONE
+def _requested_levels(goal: Goal, leg: SizedLeg) -> Levels:
+    """Return the stop and the take-profit that the target names for an entry. The market leg has the goal's."""
+    return (goal.levels if leg is goal.market_leg else leg.levels) or _NO_LEVELS
 
 
 def is_voted_stop(instrument: InstrumentState, leg: SizedLeg, stop: PriceLevel | None) -> bool:
     """Return whether an entry's stop is a price that only the vote has named."""
-    is_own_price = stop is not None and stop == leg.stop and stop.price is not None
-    return is_own_price and not _stated_levels(instrument, leg).stop
+    # The settings give distances, so a price comes from the target or from the vote.
+    is_legs_price = stop is not None and stop == leg.stop and stop.price is not None
+    return is_legs_price and not _requested_levels(instrument.goal, leg).stop
 
 
-def _own_stop(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+def _entry_stop(
+    book: Book,
+    instrument: InstrumentState,
+    leg: SizedLeg,
+    requested: Levels,
+    voted_price: float | None,
+    tick: Decimal | None,
 ) -> PriceLevel | None:
-    """Return the nearest of the stops that the strategy's `levels`, the book's settings and the vote ask for."""
+    """Return the nearest of the stops that the strategy's target, the book's settings and the vote ask for."""
     stop = None
-    if levels.stop:
-        stop = PriceLevel(level_on_tick(exact(levels.stop), tick, -leg.side))
-    if atrs := desk.book.strategy.stop_atr:
-        stop = _nearer(leg, stop, PriceLevel(distance=atr_distance(instrument, atrs, tick)))
-    for percent in levels.stop_pct, levels.trail_pct, desk.book.exits.stop_pct:
+    if requested.stop:
+        stop = PriceLevel(level_on_tick(exact(requested.stop), tick, -leg.side))
+    if book.strategy.stop_atr:
+        stop = _nearer_stop(leg, stop, PriceLevel(distance=atr_distance(instrument, book.strategy.stop_atr, tick)))
+    for percent in requested.stop_pct, requested.trail_pct, book.exits.stop_pct:
         if percent:
-            stop = _nearer(leg, stop, _in_percent(percent, leg.price, tick))
+            stop = _nearer_stop(leg, stop, _percent_level(percent, leg.price, tick))
 
     # A vote's stop that the price has passed counts only if there is no other. Risk then rejects the entry.
-    if voted and (stop is None or on_side(voted, float(leg.price), -leg.side)):
-        stop = _nearer(leg, stop, PriceLevel(level_on_tick(exact(voted), tick, -leg.side)))
+    if voted_price and (stop is None or on_side(voted_price, float(leg.price), -leg.side)):
+        stop = _nearer_stop(leg, stop, PriceLevel(level_on_tick(exact(voted_price), tick, -leg.side)))
     return stop
 
 
-def _own_take_profit(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+def _entry_take_profit(
+    book: Book,
+    instrument: InstrumentState,
+    leg: SizedLeg,
+    requested: Levels,
+    voted_price: float | None,
+    tick: Decimal | None,
 ) -> PriceLevel | None:
-    """Return the take-profit that the strategy's `levels` ask for, or else the vote's, or else the book's."""
-    if levels.take_profit:
-        return PriceLevel(level_on_tick(exact(levels.take_profit), tick, leg.side))
-    if levels.take_profit_pct:
-        return _in_percent(levels.take_profit_pct, leg.price, tick)
-    if levels.take_profit is not None:  # it was removed
+    """Return the take-profit that the strategy's target asks for, or else the vote's, or else the book's."""
+    if requested.take_profit:
+        return PriceLevel(level_on_tick(exact(requested.take_profit), tick, leg.side))
+    if requested.take_profit_pct:
+        return _percent_level(requested.take_profit_pct, leg.price, tick)
+    if requested.take_profit is not None:  # with 0, the strategy asks for none
         return None
-    if voted and on_side(voted, float(leg.price), leg.side):
-        return PriceLevel(level_on_tick(exact(voted), tick, leg.side))
-    return _books_take_profit(desk, instrument, leg, tick)
 
+    # The vote's price counts only while it is still ahead of the entry's.
+    if voted_price and on_side(voted_price, float(leg.price), leg.side):
+        return PriceLevel(level_on_tick(exact(voted_price), tick, leg.side))
 
-def _books_take_profit(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, tick: Decimal | None
-) -> PriceLevel | None:
-    """Return the nearer of the take-profits that the book's settings give."""
-    levels = []
-    if atrs := desk.book.strategy.take_profit_atr:
-        levels.append(PriceLevel(distance=atr_distance(instrument, atrs, tick)))
-    percent = desk.book.exits.take_profit_pct
+    # Of the book's two settings, the nearer one applies.
+    candidates = []
+    if book.strategy.take_profit_atr:
+        candidates.append(PriceLevel(distance=atr_distance(instrument, book.strategy.take_profit_atr, tick)))
+    percent = book.exits.take_profit_pct
     if percent and (leg.side > 0 or percent < 100):  # noqa: PLR2004 - no price falls by 100 %
-        levels.append(_in_percent(percent, leg.price, tick))
-    return min(levels, key=attrgetter("distance"), default=None)
+        candidates.append(_percent_level(percent, leg.price, tick))
+    return min(candidates, key=attrgetter("distance"), default=None)
 
 
-def atr_distance(instrument: InstrumentState, atrs: float, tick: Decimal | None) -> Decimal:
-    """Convert a multiple of the average true range to a price distance, rounded to whole ticks."""
-    return plain(to_tick(exact(max(atrs * instrument.market.atr, MIN_DISTANCE * abs(instrument.market.price))), tick))
-
-
-def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> PriceLevel:
+def _percent_level(percent: float, price: Decimal, tick: Decimal | None) -> PriceLevel:
+    """Return a level that lies a percentage away from an entry's fill, which is expected at `price`."""
     return PriceLevel(None, plain(distance_of(price, exact(percent), tick)), plain(exact(percent)))
 
 
-def _nearer(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
+def _nearer_stop(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
     """Return the tighter of two stops at an entry's expected price. `stop` wins a tie."""
-    own = level_price(stop, leg.price, -leg.side)
-    others = level_price(other, leg.price, -leg.side)
-    return stop if stop and tighter_stop(leg.side, others, own) == own else other
+    stop_price = level_price(stop, leg.price, -leg.side)
+    other_price = level_price(other, leg.price, -leg.side)
+    return stop if stop and tighter_stop(leg.side, other_price, stop_price) == stop_price else other
 
 
 def entry_protection(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLevel | None, PriceLevel | None]:
     """Return the stop and the take-profit to place with an entry order.
 
-    An entry that adds to a position uses that position's levels, so that all parts close together.
+    An entry that adds to a position usually gets that position's levels, so that all of it closes together.
     """
     side = leg.side
     trade = instrument.trade
     goal = instrument.goal
 
-    # Before a position is open, its levels are those that its first entry is expected to have.
     if trade and trade.side == side and not trade.ended_by:
-        stop = trade.stop
-        profit = trade.take_profit
+        position_stop = trade.stop
+        position_profit = trade.take_profit
     else:
-        first = (
-            goal.market_leg
-            if goal.market_leg and goal.market_leg.side == side
-            else next(x for x in goal.resting_entries if x.side == side)
-        )
-        if first is leg:
+        # Before a position is open, its levels are those that its first entry is expected to have.
+        first_leg = goal.market_leg
+        if first_leg is None or first_leg.side != side:
+            first_leg = next(entry for entry in goal.resting_entries if entry.side == side)
+        if first_leg is leg:
             return leg.stop, leg.take_profit
         tick = instrument.spec.tick_size
-        stop = level_on_tick(level_price(first.stop, first.price, -side), tick, -side)
-        profit = level_on_tick(level_price(first.take_profit, first.price, side), tick, side)
+        position_stop = level_on_tick(level_price(first_leg.stop, first_leg.price, -side), tick, -side)
+        position_profit = level_on_tick(level_price(first_leg.take_profit, first_leg.price, side), tick, side)
 
-    # The levels of the leg at the market are the position's, so only a resting leg has its own.
-    own = leg.levels if leg.levels and leg is not goal.market_leg else _NONE
+    # The levels of the market leg are the position's, so only a resting leg can ask for different ones.
+    requested = leg.levels if leg.levels and leg is not goal.market_leg else _NO_LEVELS
 
-    # An add keeps its own stop if that is a nearer price, or if it would fill beyond the position's stop.
-    is_nearer = own.stop and leg.stop and tighter_stop(side, stop, leg.stop.price) != stop
-    keeps_stop = not stop or is_nearer or ((own.stop or own.stop_pct) and side * (leg.price - stop) <= ZERO)
-    its_stop = leg.stop if keeps_stop else PriceLevel(stop)
+    # An add keeps its stop if the position has none, if it is a tighter price, or if the add would fill beyond the
+    # position's stop.
+    is_tighter_price = (
+        requested.stop and leg.stop and tighter_stop(side, position_stop, leg.stop.price) != position_stop
+    )
+    fills_beyond_stop = position_stop and side * (leg.price - position_stop) <= ZERO
+    keeps_stop = not position_stop or is_tighter_price or ((requested.stop or requested.stop_pct) and fills_beyond_stop)
+    stop = leg.stop if keeps_stop else PriceLevel(position_stop)
 
-    # It keeps its own take-profit if that is a price, or if it would fill beyond the position's.
-    if own.take_profit or (own.take_profit_pct and profit and side * (profit - leg.price) <= ZERO):
-        return its_stop, leg.take_profit
-    return its_stop, PriceLevel(profit) if profit else None
+    # It keeps its take-profit if that is a price, or if the add would fill beyond the position's.
+    fills_beyond_profit = position_profit and side * (position_profit - leg.price) <= ZERO
+    if requested.take_profit or (requested.take_profit_pct and fills_beyond_profit):
+        return stop, leg.take_profit
+    return stop, PriceLevel(position_profit) if position_profit else None
 
 
 # Open positions
 
 
 def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decimal | None:
-    """Return the price at which a position's stop should now be, after applying new levels and trailing.
-
-    If a stop entry in the opposite direction would reverse the position, the stop is no farther away than its trigger.
-    """
+    """Apply new levels and trailing to an open position, and return the price at which its stop should now be."""
     goal = instrument.goal
     side = trade.side
     if goal.pending_levels:
-        _take_levels(instrument, trade, goal.pending_levels, instrument.spec.at(desk.now).tick_size)
+        _apply_levels(instrument, trade, goal.pending_levels, instrument.spec.at(desk.now).tick_size)
         goal.pending_levels = None
     if trade.trail_pct:
-        _trail(desk, instrument, trade)
-    trade.best_price = None  # it has been followed, so the record starts again
+        _trail_stop(desk, instrument, trade)
+    trade.best_price = None  # trailing has used it, so the record starts again
 
+    # No target can widen the stop that the book's settings or trailing have set.
     stop = tighter_stop(side, trade.requested_stop, trade.widest_stop)
+
+    # If an opposite stop entry would reverse the position, the stop is no farther away than its trigger.
     for leg in goal.resting_entries:
         if leg.side != side:
             stop = tighter_stop(side, stop, leg.trigger)
+
     if stop is None and (goal.resting_entries or goal.scale_outs):
-        _point_out_waiting_stop(desk, instrument, trade)
+        _warn_of_waiting_stop(desk, instrument, trade)
     return stop
 
 
@@ -212,70 +225,85 @@ def move_stop(instrument: InstrumentState, trade: Trade, stop: Decimal | None) -
     """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
     if not is_tighter(trade, stop):
         trade.stops_by_entry = {}
-        instrument.goal.sized_seq = 0  # an add that was sized by the nearer stop would risk more than its budget
+        instrument.goal.sized_seq = 0  # size again: an add that was sized by the nearer stop would exceed its budget
     trade.stop = stop
 
 
 def keep_stop(trade: Trade) -> None:
-    """Keep a position's current stop, after the risk checks have refused the wider stop that was requested."""
+    """Keep a position's current stop, after risk has rejected the wider stop that was requested."""
     trade.requested_stop = trade.stop
 
 
-def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
-    """Apply newly stated levels to an open position. A percentage counts from its average entry price."""
-
-    def level(price: float | None, percent: float | None, way: int) -> Decimal | None:
-        if not percent:
-            return level_on_tick(exact(price), tick, way) if price else None
-        entry = trade.pending_roll.entry_price if trade.pending_roll else instrument.entry_price()
-        entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
-        return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
-
-    # None leaves a level as it is, and 0 removes it.
+def _apply_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
+    """Apply a target's new levels to an open position. A level of None stays as it is, and one of 0 is removed."""
+    side = trade.side
     if levels.stop is not None or levels.stop_pct is not None:
-        trade.requested_stop = level(levels.stop, levels.stop_pct, -trade.side)
+        trade.requested_stop = _position_level(instrument, trade, levels.stop, levels.stop_pct, -side, tick)
     if levels.take_profit is not None or levels.take_profit_pct is not None:
-        trade.take_profit = level(levels.take_profit, levels.take_profit_pct, trade.side)
+        trade.take_profit = _position_level(instrument, trade, levels.take_profit, levels.take_profit_pct, side, tick)
+
+    # A new trailing distance does not apply to the prices before it.
     if levels.trail_pct is not None and levels.trail_pct != trade.trail_pct:
         trade.trail_pct = levels.trail_pct
         trade.best_price = None
 
 
-def _trail(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
-    """Let the stop follow the best price, and ask for a decision at the price that would move it next."""
+def _position_level(
+    instrument: InstrumentState,
+    trade: Trade,
+    price: float | None,
+    percent: float | None,
+    direction: int,
+    tick: Decimal | None,
+) -> Decimal | None:
+    """Return an open position's stop or take-profit on a tick, from a price or a percentage; None if it has neither.
+
+    A percentage counts from the average entry price, upwards (`direction` 1) or downwards (-1).
+    """
+    if not percent:
+        return level_on_tick(exact(price), tick, direction) if price else None
+
+    entry_price = trade.pending_roll.entry_price if trade.pending_roll else instrument.entry_price()
+    if tick:  # the rounding error of an average must not move the level by a tick
+        entry_price = round(entry_price / tick, 6) * tick
+    return level_on_tick(entry_price + direction * distance_of(entry_price, exact(percent), tick), tick, direction)
+
+
+def _trail_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+    """Let the stop trail the best price by `trail_pct`, and ask for a decision at the price that would move it next."""
     side = trade.side
     tick = instrument.spec.at(desk.now).tick_size
-    best = following.best_price(desk, instrument, trade)
-    price = exact(instrument.market.price if best is None else best)
-    factor = 1 - side * exact(trade.trail_pct) / 100  # from a price to its stop
+    best_price = following.best_price(desk, instrument, trade)
+    price = exact(instrument.market.price if best_price is None else best_price)
+    stop_ratio = 1 - side * exact(trade.trail_pct) / 100  # a price times this is its stop
 
-    least_move = price_step(price, tick)
+    # A stop that follows ticks moves in larger steps, or its updates would flood the venue.
+    min_move = price_step(price, tick)
     if following.follows_ticks(desk):
-        least_move = max(least_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
+        min_move = max(min_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
 
-    # The first stop is set at once. Later ones must be at least `least_move` tighter.
+    # The first stop is set at once. Later ones must be at least `min_move` tighter.
     stop = trade.widest_stop
-    if not stop or (best is not None and side * (price * factor - stop) >= least_move):
-        stop = level_on_tick(price * factor, tick, -side) or least_move  # `or` only rules out None for the type checker
+    if not stop or (best_price is not None and side * (price * stop_ratio - stop) >= min_move):
+        stop = level_on_tick(price * stop_ratio, tick, -side) or min_move  # `or` only rules out None for the checker
         trade.widest_stop = stop
         trade.widest_stop_kind = "trailing_stop"
 
-    # Half a step early, so that the rounding of floats cannot miss the next move.
-    following.watch_gain(desk, instrument, side, float((stop + side * least_move / 2) / factor))
+    # The decision comes half a step early, so that the rounding of floats cannot miss the next move.
+    next_move_price = float((stop + side * min_move / 2) / stop_ratio)
+    following.watch_gain(desk, instrument, side, next_move_price)
 
 
-def _point_out_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
-    """Alert once if a position has no stop because the strategy put its stop only on an order that has
-    not filled yet.
-    """
+def _warn_of_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+    """Alert once if a position has no stop because the strategy has put it only on a leg that has not filled yet."""
+    if instrument.signal.has_warned_of_waiting_stop:
+        return
+
     goal = instrument.goal
-    signal = instrument.signal
-    waiting = (
-        leg.levels
-        for leg in (*goal.resting_entries, *goal.scale_outs)
-        if leg.levels and leg.size and leg.side == trade.side
-    )
-    if not signal.has_warned_of_waiting_stop and any(each.stop or each.stop_pct for each in waiting):
-        signal.has_warned_of_waiting_stop = True
-        advice = "to have one now, also return Want(side * fraction, stop=...)"
-        desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)
+    for leg in (*goal.resting_entries, *goal.scale_outs):
+        has_stop = leg.levels and (leg.levels.stop or leg.levels.stop_pct)
+        if has_stop and leg.size and leg.side == trade.side:
+            instrument.signal.has_warned_of_waiting_stop = True
+            advice = "to have one now, also return Want(side * fraction, stop=...)"
+            desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)
+            return

@@ -3,7 +3,7 @@
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, progress, sources, styles
-from quorum.agents.goals.adoption import adopt
+from quorum.agents.goals.adoption import make_goal
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.state.goals import Goal, ReceivedTarget, SignalEnd, Trade
@@ -16,7 +16,7 @@ from quorum.schemas.events.targets import Leg, Levels, Target
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 LIMIT_RESTS_S = 3_600
-"""Least time for which a manual limit order rests."""
+"""A manual limit order rests for at least this long, unless the book sets `limit_expiry_s`."""
 
 
 def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequested) -> None:
@@ -26,49 +26,58 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     reason = ": ".join(filter(None, (f"requested by {request.operator}", request.reason)))[:MAX_NOTE_CHARS]
     target = Target(instrument=instrument.name, legs=(leg,), reason=reason)
     instrument.goal = Goal()
-    adopt(desk, instrument, ReceivedTarget(target, request.id), max(valuation.equity(desk), ZERO), "operator")
+    make_goal(desk, instrument, ReceivedTarget(target, request.id), max(valuation.equity(desk), ZERO), "operator")
 
-    # A strategy's goal stands until its next target. Nobody restates a manual entry, so it must lapse.
-    lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
+    # A strategy's goal stands until its next target. Nobody repeats a manual entry, so it must expire. It gets the time
+    # that a market order needs to fill, and more if it rests as a limit order.
+    lifetime_s = fill_timeout_s(desk.limits, desk.bar_s)
     if request.limit_price:
-        lasts_s = max(lasts_s, desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s))
+        rests_s = desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s)
+        lifetime_s = max(lifetime_s, rests_s)
     elif desk.book.execution.rests:
-        lasts_s += styles.lifetime_s(desk)
+        lifetime_s += styles.lifetime_s(desk)
+
     for entry in instrument.goal.entries:
         entry.max_quantity = request.max_quantity
-        instrument.goal.entries_expire_at = instrument.clock.after(desk.now, lasts_s * NS_PER_S)
+        instrument.goal.entries_expire_at = instrument.clock.after(desk.now, lifetime_s * NS_PER_S)
 
 
 def set_goal_and_trade(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> None:
-    """Put a goal and its round trip in place as they are, for example again after a request was only tried out."""
+    """Install a goal and its round trip as they are, for example to restore them after a request's dry run."""
     instrument.goal = goal
     instrument.trade = trade
 
 
 def strategy_side(desk: Desk, instrument: InstrumentState) -> int:
     """Return the side that the strategy wants at an auction, or else now: 1 for long, -1 for short and 0 for flat."""
-    for scheduled in desk.auction_targets.get(instrument.primary.name, ()):
-        if size := auctions.target_size(scheduled):
+    for queued in desk.auction_targets.get(instrument.primary.name, ()):
+        size = auctions.target_size(queued)
+        if size:
             return sign(size)
-    return instrument.signal.latest_target.side if instrument.signal.latest_target else 0
+    latest = instrument.signal.latest_target
+    return latest.side if latest else 0
 
 
 def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
-    """Return control of an instrument to the strategy once its manual trade has neither a position nor an order."""
+    """Return control of an instrument to the strategy once its manual trade has neither a position nor an order.
+
+    The signal that stood during the manual trade must not open a position now. Only a new one may.
+    """
     if instrument.position.quantity or instrument.orders.working or instrument.goal.entries:
         return
     instrument.goal = Goal()
-
-    # The signal that stood during the manual trade must not open a position now. A new vote or a new target may.
     signal = instrument.signal
     wanted_side = strategy_side(desk, instrument)
-    votes_can_enter = desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio
-    if votes_can_enter:
+
+    entries_need_votes = desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio
+    if entries_need_votes:
+        # The strategy's target returns, but the standing vote is locked if it would enter. The next vote unlocks it.
         voted_side = SIDES[signal.vote.action] if signal.vote else 0
         would_enter = voted_side == wanted_side or sources.vote_overrules(desk, instrument)
         signal.locked_side = voted_side if would_enter else 0
         sources.return_to_strategy(desk, instrument)
     elif wanted_side:
+        # The strategy's target is locked out, as after a stop.
         progress.end_signal(desk, instrument, wanted_side, "manual")
 
 
@@ -79,9 +88,10 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     signal.is_vote_followed = False
     instrument.signal_end = SignalEnd(desk.seq)  # it has no side, so it blocks no target
 
-    # A rule states its target again at the next bar. Weights and other programs may not do so for a long time.
-    stated = signal.latest_target
-    if stated and stated.is_locked_out and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
-        stated.is_locked_out = False
+    # A rule repeats its target at the next bar. A portfolio or another program may not do so for a long time, so their
+    # stored target becomes the goal again now.
+    latest = signal.latest_target
+    if latest and latest.is_locked_out and (latest.unit == "weight" or not desk.book.strategy.is_hosted):
+        latest.is_locked_out = False
         sources.return_to_strategy(desk, instrument)
     agenda.mark_dirty(desk, instrument)

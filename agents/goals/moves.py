@@ -27,7 +27,7 @@ from quorum.schemas.events.execution import ExitKind
 ANY_PRICE = Decimal("-Infinity")
 NO_PRICE = Decimal("Infinity")
 UNMEASURED_STEP = Decimal("0.001")
-"""Least move of a stop while there is no ATR, as a share of the first price."""
+"""While there is no ATR, a stop moves by at least this share of the first price."""
 
 
 class OpenPosition(NamedTuple):
@@ -36,15 +36,15 @@ class OpenPosition(NamedTuple):
     position: ExitState
     instrument: Instrument
     price: Decimal
-    """The last close, or with `follow: ticks` the last price. Like `break_even`, it is negative for a short."""
+    """This is the last close, or with `follow: ticks` the last price. Like all prices, it is negative for a short."""
     break_even: Decimal
     stop: Decimal
-    """ANY_PRICE if it has none."""
+    """This is ANY_PRICE if the position has no stop."""
     settings: ExitSettings
     now: int
-    """Time of the event that is being answered, in ns."""
+    """This is the book's time, in ns."""
     clock: Clock
-    """Measures the instrument's trading time."""
+    """This measures the instrument's trading time."""
 
     def memory(self, setting: str) -> ExitMemory:
         """Return the stored values of the exit rule that this setting controls. Raises KeyError if there is none."""
@@ -97,30 +97,39 @@ Move = Tighten | Close
 
 
 def trail_by_atr(current: OpenPosition, atrs: float) -> Iterator[Move]:
-    """Let the stop follow the price at a distance in ATRs."""
+    """Yield a request to let the stop trail the price at a distance in ATRs, once the ATR is measured."""
     if current.position.atr:
         distance = current.atrs(atrs)
-        yield _trail(current, current.stop + current.step() + distance, current.price - distance)
+        # The stop moves once the price has risen far enough to tighten it by at least one step.
+        next_move_price = current.stop + current.step() + distance
+        yield _trail(current, next_move_price, current.price - distance)
 
 
 def trail_by_percent(current: OpenPosition, percent: float) -> Iterator[Move]:
-    """Let the stop follow the price at a distance in percent."""
-    factor = 1 - current.position.side * exact(percent) / 100
-    yield _trail(current, (current.stop + current.step()) / factor, current.price * factor)
+    """Yield a request to let the stop trail the price at a distance in percent."""
+    stop_ratio = 1 - current.position.side * exact(percent) / 100  # a price times this is its stop
+    # The stop moves once the price has risen far enough to tighten it by at least one step.
+    next_move_price = (current.stop + current.step()) / stop_ratio
+    yield _trail(current, next_move_price, current.price * stop_ratio)
 
 
-def _trail(current: OpenPosition, trigger: Decimal, stop: Decimal) -> Tighten:
-    gain = current.settings.trail_after_atr
-    return Tighten(max(current.after_gain(gain), trigger) if gain else trigger, current.on_tick(stop))
+def _trail(current: OpenPosition, at_price: Decimal, stop: Decimal) -> Tighten:
+    """Return a request to move the stop at a price, but not before the position has gained `trail_after_atr`."""
+    gain_atrs = current.settings.trail_after_atr
+    if gain_atrs:
+        at_price = max(current.after_gain(gain_atrs), at_price)
+    return Tighten(at_price, current.on_tick(stop))
 
 
-def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
-    """Yield a request to move the stop to the break-even price after fees, once the position has gained `gain` ATRs."""
-    if (stop := current.on_tick(current.break_even)) > current.stop:
-        yield Tighten(max(current.after_gain(gain), stop + current.step()), stop, "break_even_stop")
+def break_even_stop(current: OpenPosition, gain_atrs: float) -> Iterator[Move]:
+    """Yield a request to move the stop to the break-even price after fees, once the position has gained enough."""
+    stop = current.on_tick(current.break_even)
+    if stop > current.stop:
+        # The price must also be at least one step beyond the new stop, or that would trigger at once.
+        yield Tighten(max(current.after_gain(gain_atrs), stop + current.step()), stop, "break_even_stop")
 
 
 def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
     """Yield a request to close the position once it has been open for `minutes` of trading time."""
-    due = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
-    yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", due, "time_exit")
+    close_at = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
+    yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", close_at, "time_exit")

@@ -9,32 +9,33 @@ from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
 
 
-def end_if_over(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+def protect_pending_roll(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Abandon a futures roll if the time limit, stop or take-profit is reached before the next contract is entered."""
-    if minutes := desk.book.exits.max_hold_min:
-        if (due := instrument.clock.after(trade.opened_at, minutes * NS_PER_MIN)) <= desk.now:
-            give_up(desk, instrument, trade.side, "time limit")
+    side = trade.side
+    max_hold_min = desk.book.exits.max_hold_min
+    if max_hold_min:
+        time_up_at = instrument.clock.after(trade.opened_at, max_hold_min * NS_PER_MIN)
+        if time_up_at <= desk.now:
+            give_up(desk, instrument, side, "time limit")
             return
-        agenda.set_timer(desk, due, instrument)
+        agenda.set_timer(desk, time_up_at, instrument)
 
     # No order protects the position until the next contract is entered, so each of its prices is checked here.
-    # Only those from after the expiring contract's closing time count.
     expiring = desk.predecessors.get(instrument.name)
+    if not expiring or instrument.position_with_entries(side):
+        return
+    instrument.watch_next_price()
+
+    # Only prices from after the expiring contract's closing time count.
     market = instrument.market
-    side = trade.side
-    if expiring and not instrument.position_with_entries(side):
-        instrument.watch_next_price()
-    if (
-        not (expiring and market.row)
-        or instrument.position_with_entries(side)
-        or market.priced_at <= expiring.spec.closes_at
-    ):
+    if not market.row or market.priced_at <= expiring.spec.closes_at:
         return
 
     # A bar's first four values are its open, high, low and close. Signed by the side, higher is always better.
     kind, _, _, _, _, values, _ = market.row
-    prices = [side * price for price in (values[:4] if kind == BAR else (market.price,))]
-    if trade.stop and min(prices) <= side * float(trade.stop):
+    prices = values[:4] if kind == BAR else (market.price,)
+    signed_prices = [side * price for price in prices]
+    if trade.stop and min(signed_prices) <= side * float(trade.stop):
         give_up(desk, instrument, side, "stop")
-    elif trade.take_profit and max(prices) >= side * float(trade.take_profit):
+    elif trade.take_profit and max(signed_prices) >= side * float(trade.take_profit):
         give_up(desk, instrument, side, "take-profit")

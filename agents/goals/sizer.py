@@ -1,8 +1,10 @@
 """Turns the sizes of a goal's entries into quantities. docs/risk.md has the formulas.
 
 Only the increase is sized, at the price at which it will trade. When the strategy asks for another size at the market,
-what is already held counts at its present value. Otherwise it counts as the size that it was bought for, so a change of
+the open position counts at its present value. Otherwise it counts as the size that it was bought for, so a change of
 price alone never causes a trade, and each step of a ladder trades its difference from the step below.
+
+A *clamp* records, for the log, a setting that has made an entry smaller. Sizing a leg stores its clamps in it.
 """
 
 from collections.abc import Iterator
@@ -14,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.levels import entry_protection, set_own_levels
+from quorum.agents.goals.levels import entry_protection, set_entry_levels
 from quorum.agents.goals.votes import conviction, supporting_vote
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import Rejection
@@ -29,13 +31,13 @@ from quorum.schemas.events.decisions import Clamp
 from quorum.schemas.zones import DAY_S
 
 VOLATILITY_BARS = 20
-"""Number of closed bars from which volatility counts as measured."""
+"""Volatility counts as measured from this number of closed bars."""
 UNSTOPPED_ATR = 2.0
-"""Loss that is assumed of an entry without a stop."""
+"""An entry without a stop is assumed to lose this many ATRs."""
 NEAREST_STOP_ATR = 0.5
-"""A nearer stop is sized as if it were this far away, because the market runs through it."""
-PROBE = Decimal("0.1")
-"""Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
+"""A nearer stop is sized as if it were this many ATRs away, because the market runs through it."""
+KELLY_PROBE = Decimal("0.1")
+"""Kelly trades at least this share of `order_pct`. A book that stopped trading could never measure an edge again."""
 _FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
 
 
@@ -43,7 +45,7 @@ class Amount(NamedTuple):
     """A position on one side, in both of the ways in which it is counted."""
 
     size: float
-    """In the unit of the strategy's targets, such as a fraction of a full position."""
+    """This is in the unit of the strategy's targets, such as a fraction of a full position."""
     quantity: Decimal
 
 
@@ -51,11 +53,9 @@ _NOTHING = Amount(0.0, ZERO)
 
 
 def max_target_size(limits: RiskSettings) -> int:
-    """Return the largest multiple of a full position that a strategy may ask for: 1 if the book sets its own order
-    size.
-    """
-    states_size = limits.order_pct or limits.order_quantity or limits.sizing != "fixed_fraction"
-    return 1 if states_size else MAX_LEVERAGE
+    """Return the largest multiple of a full position that a strategy may ask for: 1 if the book sets the order size."""
+    sets_order_size = limits.order_pct or limits.order_quantity or limits.sizing != "fixed_fraction"
+    return 1 if sets_order_size else MAX_LEVERAGE
 
 
 def whole_lots(instrument: InstrumentState, quantity: Decimal) -> Decimal:
@@ -70,10 +70,10 @@ def is_too_small(instrument: InstrumentState, quantity: Decimal, price: Decimal)
 
 
 def keepable_position(instrument: InstrumentState, side: int) -> Amount:
-    """Return the long (`side` 1) or short (-1) position that a new target may keep.
+    """Return the size and quantity of the position on this side that a new target may keep.
 
-    It is nothing if there is no such position, or if it is being stopped out. During a futures roll, the quantity is
-    the one that is being rolled.
+    It is nothing if there is no such position, or if it is being closed for good, as after a stop. During a futures
+    roll, the quantity is the one that is being rolled.
     """
     trade = instrument.trade
     if trade is None or trade.side != side or trade.ended_by:
@@ -84,77 +84,94 @@ def keepable_position(instrument: InstrumentState, side: int) -> Amount:
 def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> float:
     """Return the position on the goal's side as a multiple of a full position, at the last price and this equity.
 
-    Half a position that has doubled while the cash stood still is 0.667. The size that it was bought for is returned if
-    a full position follows from the distance to a stop and not from prices, or if it cannot be computed now.
+    For example, half a position whose price has doubled while the cash stood still is 0.667.
     """
-    size, quantity = keepable_position(instrument, instrument.goal.side)
+    bought_size, quantity = keepable_position(instrument, instrument.goal.side)
     trade = instrument.trade
     if not (trade and quantity):
-        return size
+        return bought_size
 
-    # If the target or the book states the quantity of a full position, prices play no part.
-    if stated := instrument.goal.full_quantity or desk.limits.order_quantity:
-        return float(quantity / stated)
+    # If the target or the book names the quantity of a full position, prices do not matter.
+    fixed_quantity = instrument.goal.full_quantity or desk.limits.order_quantity
+    if fixed_quantity:
+        return float(quantity / fixed_quantity)
 
-    unit = valuation.unit_value(desk, instrument, exact(instrument.market.price))
-    if desk.limits.sizing == "risk_per_trade" or trade.pending_roll or unit <= ZERO:
-        return size
-    full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
-    if isinstance(full, Rejection) or not (full and trade.vote_factor):
-        return size
+    # The position keeps the size that it was bought for if a full position follows from the distance to a stop and not
+    # from prices, or if it cannot be valued now.
+    unit_value = valuation.unit_value(desk, instrument, exact(instrument.market.price))
+    if desk.limits.sizing == "risk_per_trade" or trade.pending_roll or unit_value <= ZERO:
+        return bought_size
+    full_quantity = _size_full_position(desk, instrument, SizedLeg(trade.side, bought_size), unit_value, equity)
+    if isinstance(full_quantity, Rejection) or not (full_quantity and trade.vote_factor):
+        return bought_size
 
     # Votes made the entries smaller than the strategy asked. Undo that, or the difference would be bought now.
-    return float(quantity / full) / trade.vote_factor
+    return float(quantity / full_quantity) / trade.vote_factor
 
 
 def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
-    return not instrument.goal.sized_seq or instrument.goal.sized_seq < desk.priced_seq
+    return instrument.goal.sized_seq == 0 or instrument.goal.sized_seq < desk.priced_seq
 
 
 def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Rejection | None:
-    """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
+    """Set the quantity of each entry leg that is not yet approved, at current prices. Return a rejection if one fails.
+
+    A leg's quantity is the whole position once it has filled, so each leg builds on the one below it.
+    """
     goal = instrument.goal
     price = exact(instrument.market.price)
     rejection = None
-    below: dict[int, tuple[float, Decimal]] = {}  # by side, the size and the quantity once the last leg has filled
+    base_by_side: dict[int, tuple[float, Decimal]] = {}
     for leg in goal.entries:
-        set_own_levels(desk, instrument, leg, price)
-        held = keepable_position(instrument, leg.side)
-        size, quantity = below.get(leg.side, held)
+        set_entry_levels(desk, instrument, leg, price)
 
-        rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
+        # The first leg on a side builds on the open position.
+        position = keepable_position(instrument, leg.side)
+        base_size, base_quantity = base_by_side.get(leg.side, position)
+
+        # What rounding takes from this leg goes to the next, so that a ladder reaches its full size.
+        remainder = ZERO
         if not leg.is_approved:
             if leg is goal.market_leg and goal.unit == "fraction":  # prices may have moved while it waited
-                size = present_size(desk, instrument, equity)
-            found = _quantity(desk, instrument, leg, size, quantity, price, equity)
-            if isinstance(found, Rejection):
-                rejection = found
-                leg.quantity = max(leg.quantity, whole_lots(instrument, quantity))
+                base_size = present_size(desk, instrument, equity)
+            unrounded = _size_leg(desk, instrument, leg, base_size, base_quantity, price, equity)
+            if isinstance(unrounded, Rejection):
+                rejection = unrounded
+                leg.quantity = max(leg.quantity, whole_lots(instrument, base_quantity))
             else:
                 # Only the increase is rounded to lots, because that is what the order is for.
-                is_increase = found > held.quantity
-                leg.quantity = held.quantity + whole_lots(instrument, found - held.quantity) if is_increase else found
-                rest = found - leg.quantity
+                leg.quantity = unrounded
+                if unrounded > position.quantity:
+                    leg.quantity = position.quantity + whole_lots(instrument, unrounded - position.quantity)
+                remainder = unrounded - leg.quantity
 
-        # If the ladder has already filled beyond its leg at the market, the next leg builds on what is held.
-        is_overtaken = leg is goal.market_leg and leg.quantity < quantity <= goal.max_quantity
-        below[leg.side] = (size, quantity) if is_overtaken else (leg.size, leg.quantity + rest)
+        # If the ladder has already filled beyond its market leg, the next leg builds on the open position too.
+        if leg is goal.market_leg and leg.quantity < base_quantity <= goal.max_quantity:
+            base_by_side[leg.side] = base_size, base_quantity
+        else:
+            base_by_side[leg.side] = leg.size, leg.quantity + remainder
+
+    # After a rejection, the goal counts as not sized, so the next decision tries again.
     goal.sized_seq = 0 if rejection else desk.priced_seq
     return rejection
 
 
-def _quantity(
+def _size_leg(
     desk: Desk,
     instrument: InstrumentState,
     leg: SizedLeg,
-    size: float,
-    quantity: Decimal,
+    base_size: float,
+    base_quantity: Decimal,
     price: Decimal,
     equity: Decimal,
 ) -> Decimal | Rejection:
-    """Return the position at a leg before rounding, given the size and the quantity of the position just below it."""
-    # A buy limit is sized at the last price, because that is higher and the order then cannot be too large.
+    """Return the whole position once an entry leg has filled, before rounding, or why it cannot be sized.
+
+    `base_size` and `base_quantity` are the position just below the leg. `price` is the last market price.
+    """
+    # A stop entry is sized at its trigger if that is still ahead, and a sell limit at its limit. A buy limit is sized
+    # at the last price, because that is higher and the order then cannot be too large.
     if leg.trigger:
         price = max(price, leg.trigger) if leg.side > 0 else min(price, leg.trigger)
     elif leg.limit and leg.side < 0:
@@ -162,167 +179,197 @@ def _quantity(
 
     if not price:
         return Rejection("stale price")
-    unit = valuation.unit_value(desk, instrument, price)
-    if unit <= ZERO:
+    unit_value = valuation.unit_value(desk, instrument, price)
+    if unit_value <= ZERO:
         return Rejection("no exchange rate" if price > ZERO else "price below one tick")
-    if desk.uses_atr and instrument.market.bars < desk.book.features.atr:
+    if desk.uses_atr and instrument.market.bars < desk.book.features.atr:  # its levels need the ATR
         return _too_few_bars(instrument, desk.book.features.atr)
 
-    # A target counts in weights, in a stated quantity, or in fractions of a full position.
+    # A target counts in shares of equity, in multiples of a quantity that it names, or in fractions of a full position.
     if instrument.goal.unit == "weight":
-        return max(quantity, whole_lots(instrument, exact(leg.size) * equity / unit))
-    if stated := instrument.goal.full_quantity:
-        return max(quantity, _within_stated_size(desk, instrument, leg, exact(leg.size) * stated, unit, equity))
-    return _topped_up(desk, instrument, leg, size, quantity, unit, equity)
+        return max(base_quantity, whole_lots(instrument, exact(leg.size) * equity / unit_value))
+    full_quantity = instrument.goal.full_quantity
+    if full_quantity:
+        requested = exact(leg.size) * full_quantity
+        return max(base_quantity, _cap_at_order_size(desk, instrument, leg, requested, unit_value, equity))
+    return _size_fraction(desk, instrument, leg, base_size, base_quantity, unit_value, equity)
 
 
-def _topped_up(
+def _size_fraction(
     desk: Desk,
     instrument: InstrumentState,
     leg: SizedLeg,
-    size: float,
-    quantity: Decimal,
-    unit: Decimal,
+    base_size: float,
+    base_quantity: Decimal,
+    unit_value: Decimal,
     equity: Decimal,
 ) -> Decimal | Rejection:
-    """Return `quantity` plus the part of a full position that takes it from `size` up to the leg's size.
+    """Return `base_quantity` plus the fraction of a full position that takes it from `base_size` to the leg's size.
 
-    `unit` is the notional of one unit. The leg's `clamps` and `vote_factor` record what has made that part smaller.
+    `unit_value` is the notional of one unit. The leg's `clamps` and `vote_factor` record what has made it smaller.
     """
     leg.clamps = ()
     leg.vote_factor = 1.0
-    full = desk.limits.order_quantity or _full_position(desk, instrument, leg, unit, equity)
-    if isinstance(full, Rejection):
-        return full
-    if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
-        full = min(full, quantity / exact(size))
+    full_quantity = desk.limits.order_quantity or _size_full_position(desk, instrument, leg, unit_value, equity)
+    if isinstance(full_quantity, Rejection):
+        return full_quantity
 
-    # Only a target can ask for leverage, and not the sum of past adds.
-    increase = full
-    part = max(leg.size - size, 0.0)
+    # An add is sized at most like the position so far. A stop that has come near would otherwise make it huge.
+    if desk.limits.sizing == "risk_per_trade" and base_size and base_quantity:
+        full_quantity = min(full_quantity, base_quantity / exact(base_size))
+
+    # More than one full position is leverage. Only a target can ask for that, and not the sum of past adds.
+    increase = full_quantity
+    added_size = max(leg.size - base_size, 0.0)
     target = instrument.goal.target
-    if part > 1.0 and target:
-        largest_leg = max([1.0, *(abs(each.size) for each in target.legs)])
-        increase *= exact(min(part, max_target_size(desk.limits), largest_leg))
+    if added_size > 1.0 and target:
+        largest_leg = max([1.0, *(abs(target_leg.size) for target_leg in target.legs)])
+        increase *= exact(min(added_size, max_target_size(desk.limits), largest_leg))
 
-    # Each factor that makes it smaller is logged with the approval.
-    for name, value, factor in _scalings(desk, instrument, leg.side, part):
-        leg.clamps += (_clamp(name, value, increase * unit, increase * unit * exact(factor)),)
+    # The vote and a fraction below 1 scale the increase down. Each factor is logged with the approval.
+    for name, logged_value, factor in _scalings(desk, instrument, leg.side, added_size):
+        notional = increase * unit_value
+        leg.clamps += (_clamp(name, logged_value, notional, notional * exact(factor)),)
         increase *= exact(factor)
         if name != "fraction":
             leg.vote_factor *= factor
-    return quantity + increase if leg.max_quantity is None else min(quantity + increase, leg.max_quantity)
+
+    # An operator may have capped a manual trade.
+    quantity = base_quantity + increase
+    return quantity if leg.max_quantity is None else min(quantity, leg.max_quantity)
 
 
-def _within_stated_size(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, asked: Decimal, unit: Decimal, equity: Decimal
+def _cap_at_order_size(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, requested: Decimal, unit_value: Decimal, equity: Decimal
 ) -> Decimal:
-    """Return the quantity that a strategy has asked for in whole lots, but no more than a size that the book states."""
+    """Return a requested quantity in whole lots, cut to the book's order size. The leg's `clamps` record a cut."""
     limits = desk.limits
     leg.clamps = ()
 
-    # A book that states no size of its own accepts any quantity here. The risk limits still apply later.
+    # Only a book that sets no order size allows sizes above 1. It accepts any quantity here; risk limits apply later.
     if max_target_size(limits) > 1:
-        return whole_lots(instrument, asked)
+        return whole_lots(instrument, requested)
 
     if limits.order_quantity:
-        most = limits.order_quantity
-        clamp = _clamp("order_quantity", float(most), asked * unit, most * unit)
+        max_quantity = limits.order_quantity
+        clamp = _clamp("order_quantity", float(max_quantity), requested * unit_value, max_quantity * unit_value)
     else:
-        most = equity * exact(desk.order_pct()) / 100 / unit
-        clamp = _clamp("order_pct", desk.order_pct(), asked * unit, most * unit)
-    if whole_lots(instrument, asked) > most:
+        max_quantity = equity * exact(desk.order_pct()) / 100 / unit_value
+        clamp = _clamp("order_pct", desk.order_pct(), requested * unit_value, max_quantity * unit_value)
+    if whole_lots(instrument, requested) > max_quantity:
         leg.clamps = (clamp,)
-    return whole_lots(instrument, min(asked, most))
+    return whole_lots(instrument, min(requested, max_quantity))
 
 
-def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -> Iterator[tuple[str, float, float]]:
-    """Yield the name, the value and the factor of everything that scales a full position down.
+def _scalings(
+    desk: Desk, instrument: InstrumentState, side: int, fraction: float
+) -> Iterator[tuple[str, float, float]]:
+    """Yield everything that scales a full position down, as its name, its value for the log, and its factor.
 
-    `part` is the fraction of a full position to enter. A vote below `confidence_threshold` halves the entry.
+    `fraction` is the share of a full position that the entry is to add.
     """
     limits = desk.limits
+
+    # Votes scale no entry of a fixed quantity.
     if desk.has_voters and limits.order_quantity is None:
-        convinced = conviction(desk, instrument, side)
+        vote_conviction = conviction(desk, instrument, side)
+        if limits.scale_by_conviction and vote_conviction < 1.0:
+            yield "conviction", vote_conviction, vote_conviction
+
+        # Low confidence halves the entry. The margin is for rounding: three votes of 0.7 average 0.6999999999999998.
         vote = supporting_vote(desk, instrument, side)
-        if limits.scale_by_conviction and convinced < 1.0:
-            yield "conviction", convinced, convinced
-        # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
-        if (vote.confidence if vote else convinced) < limits.confidence_threshold - 1e-9:
+        confidence = vote.confidence if vote else vote_conviction
+        if confidence < limits.confidence_threshold - 1e-9:
             yield "confidence_threshold", limits.confidence_threshold, 0.5
-    if part < 1.0:
-        yield "fraction", part, part
+
+    if fraction < 1.0:
+        yield "fraction", fraction, fraction
 
 
-def _full_position(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit: Decimal, equity: Decimal
+# The methods of sizing
+
+
+def _size_full_position(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit_value: Decimal, equity: Decimal
 ) -> Decimal | Rejection:
-    """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
+    """Return the quantity of a full position by the book's method of sizing. The leg's `clamps` record any cut.
+
+    `unit_value` is the notional of one unit.
+    """
+    # No method gets more than `order_pct` of equity, so that no bad estimate makes a position huge.
     limits = desk.limits
-    most = equity * exact(desk.order_pct()) / 100
+    max_notional = equity * exact(desk.order_pct()) / 100
     if limits.sizing == "fixed_fraction":
-        return most / unit
+        return max_notional / unit_value
     if limits.sizing == "kelly":
-        return _by_kelly(desk, instrument, leg, unit, equity, most) / unit
+        return _kelly_notional(desk, instrument, leg, unit_value, equity, max_notional) / unit_value
 
     # The other two methods divide a budget of risk by the risk of one unit, which is a distance in price.
     if limits.sizing == "volatility":
         budget_pct = limits.target_volatility_pct
-        risk = _yearly_volatility(desk, instrument)
+        price_risk = _yearly_volatility(desk, instrument)
     else:
         budget_pct = limits.risk_per_trade_pct
         stop, _ = entry_protection(instrument, leg)
-        risk = loss_at_stop(desk, instrument, leg.side, leg.price, stop)
-    if isinstance(risk, Rejection):
-        return risk
+        price_risk = loss_at_stop(desk, instrument, leg.side, leg.price, stop)
+    if isinstance(price_risk, Rejection):
+        return price_risk
 
-    asked = equity * exact(budget_pct) / 100 / valuation.unit_value(desk, instrument, exact(risk))
-    if asked * unit > most:
-        leg.clamps = (_clamp("order_pct", desk.order_pct(), asked * unit, most),)
-    return min(asked, most / unit)
+    quantity = equity * exact(budget_pct) / 100 / valuation.unit_value(desk, instrument, exact(price_risk))
+    if quantity * unit_value > max_notional:
+        leg.clamps = (_clamp("order_pct", desk.order_pct(), quantity * unit_value, max_notional),)
+    return min(quantity, max_notional / unit_value)
 
 
-def _by_kelly(
-    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit: Decimal, equity: Decimal, most: Decimal
+def _kelly_notional(
+    desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit_value: Decimal, equity: Decimal, max_notional: Decimal
 ) -> Decimal:
-    """Return the notional of a full position by the Kelly criterion: at least a small probe, and at most `most`."""
+    """Return the notional of a full position by the Kelly criterion, between a small probe and `max_notional`.
+
+    The leg's `clamps` record it if one of these bounds applies.
+    """
     limits = desk.limits
     totals = desk.memory.totals
-    asked = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
+    notional = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
 
-    # The venue must still take the probe after it has been scaled down and rounded to lots.
-    lot = instrument.spec.lot_size * unit
-    smallest = max(instrument.spec.min_notional * valuation.exchange_rate(desk, instrument), lot / 2) + lot
+    # Without an edge the book still trades a probe, or it could never measure one again. The venue must accept that
+    # probe after it has been scaled down, and after rounding has taken up to one lot from it.
+    lot_notional = instrument.spec.lot_size * unit_value
+    venue_minimum = instrument.spec.min_notional * valuation.exchange_rate(desk, instrument)
+    min_probe = max(venue_minimum, lot_notional / 2) + lot_notional
     for _, _, factor in _scalings(desk, instrument, leg.side, leg.size):
-        smallest /= exact(factor or 1.0)
-    probe = max(most * PROBE, smallest)
+        min_probe /= exact(factor or 1.0)
+    probe = max(max_notional * KELLY_PROBE, min_probe)
 
-    if asked < probe < most:
-        clamp = _clamp("kelly_fraction", limits.kelly_fraction, most, probe)
-        leg.clamps = (replace(clamp, reason=_why_least_size(totals, limits)),)
-    elif asked > most:
-        leg.clamps = (_clamp("order_pct", desk.order_pct(), asked, most),)
-    return min(max(asked, probe), most)
+    if notional < probe < max_notional:
+        clamp = _clamp("kelly_fraction", limits.kelly_fraction, max_notional, probe)
+        leg.clamps = (replace(clamp, reason=_why_only_probe(totals, limits)),)
+    elif notional > max_notional:
+        leg.clamps = (_clamp("order_pct", desk.order_pct(), notional, max_notional),)
+    return min(max(notional, probe), max_notional)
 
 
 def kelly(totals: Totals, min_trades: int) -> float:
-    """Return the notional per unit of equity that maximizes growth, or 0 if the trades show no edge.
+    """Return the notional per unit of equity that maximizes growth, or 0 if the closed trades show no edge.
 
-    This is p / loss - (1 - p) / win (Thorp 2006, The Kelly Criterion in Blackjack, Sports Betting and the Stock
-    Market). The win rate p is lowered by its standard error, because betting too much costs more than too little.
+    This is p / loss - (1 - p) / win, for the win rate p (Thorp 2006, The Kelly Criterion in Blackjack, Sports Betting
+    and the Stock Market).
     """
     count = totals.wins + totals.losses
     if count < min_trades or not totals.won_pct or not totals.lost_pct:
         return 0.0
-    rate = totals.wins / count
-    rate -= sqrt(rate * (1.0 - rate) / count)
-    win = totals.won_pct / totals.wins / 100.0
-    loss = totals.lost_pct / totals.losses / 100.0
-    return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
+
+    # The win rate is lowered by its standard error, because betting too much costs more than betting too little.
+    win_rate = totals.wins / count
+    win_rate -= sqrt(win_rate * (1.0 - win_rate) / count)
+
+    mean_win = totals.won_pct / totals.wins / 100.0
+    mean_loss = totals.lost_pct / totals.losses / 100.0
+    return max(0.0, win_rate / max(mean_loss, MIN_DISTANCE) - (1.0 - win_rate) / mean_win)
 
 
-def _why_least_size(totals: Totals, limits: RiskSettings) -> str:
-    """Return why Kelly trades only its least size."""
+def _why_only_probe(totals: Totals, limits: RiskSettings) -> str:
+    """Return why Kelly sizing trades only its minimum size."""
     count = totals.wins + totals.losses
     if count < limits.min_kelly_trades:
         return f"only {count} of {limits.min_kelly_trades} trades have closed"
@@ -330,47 +377,60 @@ def _why_least_size(totals: Totals, limits: RiskSettings) -> str:
 
 
 def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Rejection:
-    """Return the annualized standard deviation of the price, or a denial if it is unmeasured or next to nothing."""
-    # The deviation per bar grows with the square root of the number of bars in a year of trading time.
+    """Return the annualized standard deviation of the price, or a rejection if it is unmeasured or next to nothing."""
     per_bar = sqrt(instrument.market.variance) * instrument.market.price
+    rejection = _why_unmeasured(instrument, VOLATILITY_BARS, per_bar)
+    if rejection:
+        return rejection
+
+    # The deviation grows with the square root of the number of bars in a year. Bars within a day count trading hours,
+    # daily bars count trading days, and longer ones count calendar time.
     calendar = instrument.calendar
-    days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
-    day_s = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
-    return _deny_unmeasured(instrument, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
+    days_per_year = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
+    seconds_per_day = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
+    return per_bar * sqrt(days_per_year * seconds_per_day / desk.bar_s)
 
 
 def loss_at_stop(
-    desk: Desk, instrument: InstrumentState, side: int, entry: Decimal, stop: PriceLevel | None
+    desk: Desk, instrument: InstrumentState, side: int, entry_price: Decimal, stop: PriceLevel | None
 ) -> float | Rejection:
-    """Return the loss per unit, as a price distance, if a position entered at the price `entry` is stopped out.
+    """Return the loss per unit, as a price distance with costs, if a position entered at this price is stopped out.
 
-    It includes the fees and slippage of both fills. Without a stop, a distance of `UNSTOPPED_ATR` ATRs is assumed.
-    Return a denial if the ATR is based on too few bars, or is almost 0.
+    Return a rejection if the ATR is based on too few bars, or is almost 0.
     """
     atr = instrument.market.atr
     if stop is None:
         distance = UNSTOPPED_ATR * atr
+    elif stop.price:
+        distance = float(side * (entry_price - stop.price))
     else:
-        distance = float(side * (entry - stop.price) if stop.price else stop.distance or ZERO)
-    costs = (
-        float(valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
-        + 2 * desk.book.venue.slippage_bps / 10_000
-    )
-    loss = max(distance, NEAREST_STOP_ATR * atr) + costs * instrument.market.price
-    return _deny_unmeasured(instrument, desk.book.features.atr, atr) or loss
+        distance = float(stop.distance or ZERO)
+
+    # Both the entry and the exit pay fees and slippage.
+    fee_rates = float(valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
+    cost_rate = fee_rates + 2 * desk.book.venue.slippage_bps / 10_000
+
+    # The market runs through a very near stop, so that counts as farther away.
+    loss = max(distance, NEAREST_STOP_ATR * atr) + cost_rate * instrument.market.price
+    return _why_unmeasured(instrument, desk.book.features.atr, atr) or loss
 
 
-def _deny_unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Rejection | None:
-    """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
+def _why_unmeasured(instrument: InstrumentState, bars_needed: int, move_per_bar: float) -> Rejection | None:
+    """Return a rejection if the price's typical move per bar rests on too few bars, or is next to nothing."""
     if instrument.market.bars < bars_needed:
         return _too_few_bars(instrument, bars_needed)
-    least = max(LEAST_MOVE_TICKS * float(instrument.spec.tick_size or 0), MIN_DISTANCE * instrument.market.price)
-    return Rejection("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
+
+    # Sizing divides by this move, so a price that stands still would get a huge position.
+    min_move = max(LEAST_MOVE_TICKS * float(instrument.spec.tick_size or 0), MIN_DISTANCE * instrument.market.price)
+    if move_per_bar < min_move:
+        return Rejection("the price stands still", "move per bar", f"{min_move:g}", f"{move_per_bar:g}")
+    return None
 
 
-def _too_few_bars(instrument: InstrumentState, needed: int) -> Rejection:
-    return Rejection("volatility is not measured yet", "closed bars", str(needed), str(instrument.market.bars))
+def _too_few_bars(instrument: InstrumentState, bars_needed: int) -> Rejection:
+    return Rejection("volatility is not measured yet", "closed bars", str(bars_needed), str(instrument.market.bars))
 
 
 def _clamp(name: str, value: float, before: Decimal, after: Decimal) -> Clamp:
+    """Return the log's record that the setting `name` has cut an entry's notional from `before` to `after`."""
     return Clamp(limit=name, value=plain(exact(round(value, 6))), before=to_cent(before), after=to_cent(after))

@@ -1,4 +1,4 @@
-"""Decides who sets an instrument's wanted position: an operator first, then an overriding vote, then the strategy.
+"""Decides who sets an instrument's goal: an operator first, then an overriding vote, then the strategy.
 
 The strategy's newest target and the models' last vote are both stored, so that either can take over later.
 """
@@ -11,102 +11,50 @@ from msgspec.structs import replace
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, votes
-from quorum.agents.goals.adoption import adopt, is_exit, why_legs_invalid, with_inherited_levels
+from quorum.agents.goals.adoption import closes_at_market, make_goal, with_inherited_levels
 from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import keepable_position, max_target_size
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.policy.rejections import MAX_LAG_NS, NOT_CURRENT
+from quorum.agents.policy.rejections import NOT_CURRENT
 from quorum.agents.state.consensus import is_voided
-from quorum.agents.state.goals import ReceivedTarget, TargetWatermarks
+from quorum.agents.state.goals import ReceivedTarget, TargetWatermarks, Trade
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
 from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.rollout import ModelStageChanged
-from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated, Unit
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.schemas.fields import MAX_NOTE_CHARS
-
-MAX_WEIGHT = 1_000
 
 # The strategy
 
 
-def objection(desk: Desk, event: TargetsStated) -> str:
-    """Return why a strategy's set of targets is invalid or out of date, or an empty string if it can be used."""
-    problem = _out_of_turn(desk, event)
-    for target in event.targets:
-        problem = problem or _wrong_target(desk, target, event.unit)
-    return problem
-
-
-def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
-    """Return why targets come from the wrong program or the wrong time, or an empty string if they do not.
-
-    The book's own strategy names the last journal record that it `saw`. Another program names its newest `bar_end`.
-    """
-    settings = desk.book.strategy
-    if settings.rule != "external" and not (settings.is_hosted and event.saw):
-        return "the book takes no targets from another program; set `strategy.rule: external`"
-    if not (event.saw or event.bar_end):
-        return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
-    if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
-        return "they name a bar or a journal record of the future"
-
-    # Of two copies of a program, the one with the higher epoch is followed. An epoch far in the future is refused,
-    # since it would lock out every later start.
-    last = desk.target_watermarks
-    if event.epoch > desk.now + MAX_LAG_NS:
-        return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
-    if event.epoch < last.epoch:
-        return f"a producer with the epoch {last.epoch} has taken over; raise `epoch`, or resume the book to forget it"
-
-    # New settings of the strategy also move the watermark, so that the answers of the old one count as older.
-    bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
-    is_older = event.saw <= last.answered_seq if event.saw else event.bar_end < max(bar_ends, default=0)
-    return "a newer answer or new settings have replaced them" if is_older else ""
-
-
-def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
-    """Return why this book cannot follow a target, or an empty string if it can."""
-    name = target.instrument
-    if name not in desk.instruments:
-        return f"the book does not trade {name}"
-    if problem := why_legs_invalid(target.legs):
-        return f"{name} has {problem}"
-
-    most = max_target_size(desk.limits) if unit == "fraction" else MAX_WEIGHT
-    for leg in target.legs:
-        if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
-            return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
-        if leg.at and desk.book.execution.rests:
-            return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
-        if not abs(leg.size) <= most:  # also for NaN
-            return f"{name} has the size {leg.size:g}; a {unit} is from -{most} to {most}"
-    return ""
-
-
 def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
-    """Follow the targets that a strategy has sent, with weights multiplied by `scale`, all sized on the same equity."""
-    received = desk.target_watermarks
-    received.answered_seq = event.saw or received.answered_seq
-    received.epoch = event.epoch
+    """Apply the targets that a strategy has sent, with weights multiplied by `scale`, all sized on the same equity."""
+    # The book's strategy names the last journal record that it `saw`. Another program names its newest `bar_end`.
+    is_from_books_strategy = event.saw != 0
+    watermarks = desk.target_watermarks
+    if is_from_books_strategy:
+        watermarks.answered_seq = event.saw
+    watermarks.epoch = event.epoch
     tolerance_pct = event.tolerance_pct or 0.0
 
     for target in event.targets:
         instrument = desk.instruments[target.instrument].routed_listing
-        received.bar_ends[target.instrument] = event.bar_end
-        usable = _unless_overtaken(desk, instrument, event, target)
-        stated = ReceivedTarget(usable, event.id, event.unit, scale, tolerance_pct, received_at=desk.now)
+        watermarks.bar_ends[target.instrument] = event.bar_end
+        usable = _without_ended_side(desk, instrument, event, target)
+        received = ReceivedTarget(usable, event.id, event.unit, scale, tolerance_pct, received_at=desk.now)
 
-        # The desk waits for its own strategy. Another program's target may arrive too late to open anything.
-        if event.saw or instrument.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
-            take_target(desk, instrument, stated, equity)
+        # The desk waits for the book's strategy. Another program's target may arrive too late to open anything.
+        if is_from_books_strategy or instrument.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
+            _apply_or_queue_target(desk, instrument, received, equity)
         else:
-            _take_late_target(desk, instrument, stated, equity)
+            _apply_late_target(desk, instrument, received, equity)
 
 
 def forget_epoch(desk: Desk) -> None:
@@ -114,158 +62,179 @@ def forget_epoch(desk: Desk) -> None:
     desk.target_watermarks.epoch = 0
 
 
-def _take_late_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
-    """Follow a late target as far as it reduces the position or tightens its stop."""
-    trade = instrument.trade
+def _without_ended_side(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
+    """Return a target without the side that the book has given up unknown to the strategy, and alert if there is one.
 
-    def careful(leg: Leg) -> Leg:
-        """Return the leg without its auction, and without any level but a stop that is tighter than the present one."""
-        stop = leg.levels.stop if leg.levels else None
-        is_nearer = stop and trade and tighter_stop(trade.side, trade.stop, exact(stop)) != trade.stop
-        return replace(leg, at=None, levels=Levels(stop=stop) if is_nearer else None)
+    For example, a stop has filled while the strategy was working out this target. That must not reopen the position.
+    """
+    # The book's strategy names the last journal record that it `saw`. Another program names its newest `bar_end`.
+    signal_end = instrument.signal_end
+    has_ended_since = signal_end.seq > event.saw if event.saw else signal_end.at > event.bar_end
+    if not has_ended_since:
+        return target
 
-    legs = stated.target.legs
-    if any(leg.at for leg in legs):  # their auctions have passed
-        legs = (min(legs, key=lambda leg: abs(leg.size)),)
-    stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
-
-    # The target is adopted for the sake of its exits. Its entries are withdrawn before any order is placed.
-    desk.auction_targets.pop(instrument.primary.name, None)
-    _follow_target(desk, instrument, stated, equity)
-    withdraw_entries(desk, instrument)
-    desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
-
-
-def _unless_overtaken(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
-    """Return a target without the side that has ended since what the strategy saw."""
-    ending = instrument.signal_end
-
-    # For example, a stop has filled while the strategy was working out this target.
-    is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
-    left = without_side(target, ending.side) if is_unseen else target
-    if left is not target:
-        text = f"{instrument.name}: a target was overtaken ({ending.why}), and does not open that position again"
+    remainder = without_side(target, signal_end.side)
+    if remainder is not target:
+        text = f"{instrument.name}: a target was overtaken ({signal_end.why}), and does not open that position again"
         desk.alert("info", text, instrument.name)
-    return left
+    return remainder
 
 
 def without_side(target: Target, side: int) -> Target:
-    """Return a target without its long orders (`side` 1) or its short orders (-1). It is unchanged if it has none."""
+    """Return a target without its long legs (`side` 1) or its short legs (-1). It is unchanged if it has none."""
     if any(leg.size * side > 0.0 for leg in target.legs):
         return replace(target, legs=tuple(leg for leg in target.legs if leg.size * side < 0.0))
     return target
 
 
-def take_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
-    """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
-    due_now = auctions.schedule(desk, instrument, stated) if auctions.are_involved(desk, stated.target) else stated
+def _apply_or_queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
+    """Apply the strategy's new target now, or queue it for the opening or closing auction that it names."""
+    is_auction_involved = auctions.are_involved(desk, received.target)
+    due_now = auctions.queue_target(desk, instrument, received) if is_auction_involved else received
     if due_now:
-        _follow_target(desk, instrument, due_now, equity)
+        _apply_target(desk, instrument, due_now, equity)
+
+
+def _apply_late_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
+    """Apply a target that has arrived too late, but only as far as it reduces the position or tightens its stop."""
+    # The auctions that its legs name (`at`) have passed. Of those legs, the smallest position is the safest.
+    legs = received.target.legs
+    if any(leg.at for leg in legs):
+        legs = (min(legs, key=lambda leg: abs(leg.size)),)
+    received.target = replace(received.target, legs=tuple(_late_leg(leg, instrument.trade) for leg in legs))
+
+    # The target becomes the goal for the sake of its exits. Its entries are withdrawn before any order is placed.
+    desk.auction_targets.pop(instrument.primary.name, None)
+    _apply_target(desk, instrument, received, equity)
+    withdraw_entries(desk, instrument)
+    desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
+
+
+def _late_leg(leg: Leg, trade: Trade | None) -> Leg:
+    """Return a leg without its auction, and without any level but a stop that is tighter than the position's."""
+    stop = leg.levels.stop if leg.levels else None
+    is_tighter = stop and trade and tighter_stop(trade.side, trade.stop, exact(stop)) != trade.stop
+    return replace(leg, at=None, levels=Levels(stop=stop) if is_tighter else None)
 
 
 def on_auction(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
-    while due := auctions.take_due(desk, instrument):
-        _follow_target(desk, instrument.routed_listing, due, max(valuation.equity(desk), ZERO))
-        if due.only_reduces:
+    while due_target := auctions.pop_due_target(desk, instrument):
+        _apply_target(desk, instrument.routed_listing, due_target, max(valuation.equity(desk), ZERO))
+        if due_target.only_reduces:
             withdraw_entries(desk, instrument.routed_listing)
 
 
-def _follow_target(desk: Desk, instrument: InstrumentState, stated: ReceivedTarget, equity: Decimal) -> None:
-    """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
+def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
+    """Store the strategy's target, log a change of side, and make it the goal unless it is overruled."""
     # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
-    legs = stated.target.legs
-    if len(legs) > 1 and any(map(is_exit, legs)):
+    legs = received.target.legs
+    if len(legs) > 1 and any(map(closes_at_market, legs)):
         if instrument.trade or instrument.goal.market_leg:
-            only_exit = replace(stated.target, legs=tuple(filter(is_exit, legs)))
-            _follow_target(desk, instrument, replace(stated, target=only_exit), equity)
-        stated.target = replace(stated.target, legs=tuple(leg for leg in legs if not is_exit(leg)))
+            only_exit = replace(received.target, legs=tuple(filter(closes_at_market, legs)))
+            _apply_target(desk, instrument, replace(received, target=only_exit), equity)
+        received.target = replace(received.target, legs=tuple(leg for leg in legs if not closes_at_market(leg)))
 
-    size = _size_wanted(desk, instrument, stated.target)
-    stated.side = sign(size)
-    before = instrument.signal.latest_target
-    instrument.signal.latest_target = stated
+    size = _wanted_size(instrument, received.target, desk.limits)
+    received.side = sign(size)
+    previous = instrument.signal.latest_target
+    instrument.signal.latest_target = received
 
-    # A change of side is logged, and later events name that as their cause.
-    side_before = before.side if before and not before.is_locked_out else 0
-    if stated.unit == "fraction" and (before is None or stated.side != side_before):
+    # A change of side is logged, and later events name that as their cause. A target that was stopped out wants flat.
+    previous_side = previous.side if previous and not previous.is_locked_out else 0
+    if received.unit == "fraction" and (previous is None or received.side != previous_side):
         name = instrument.primary.name
-        reason = stated.target.reason
-        stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
+        reason = received.target.reason
+        wanted = desk.emit(PositionWanted, name, received.cause, instrument=name, position=size, reason=reason)
+        received.cause = wanted.id
 
+    # If the strategy is not in control, the next decision checks whether this target gives control back to it.
     if instrument.goal.source == "strategy" and not (instrument.signal.vote and vote_overrules(desk, instrument)):
-        adopt(desk, instrument, stated, equity)
+        make_goal(desk, instrument, received, equity)
     else:
         agenda.mark_dirty(desk, instrument)
 
     # The stored target gets the levels that it has left out, in case it becomes the goal again later.
-    if before and before.side == stated.side and not before.is_locked_out:
-        stated.target = with_inherited_levels(before.target, stated.target)
+    if previous and previous.side == received.side and not previous.is_locked_out:
+        received.target = with_inherited_levels(previous.target, received.target)
 
 
-def _size_wanted(desk: Desk, instrument: InstrumentState, target: Target) -> float:
-    """Return the signed size of a target's first entry. A target with only scale-outs wants what is held."""
+def _wanted_size(instrument: InstrumentState, target: Target, limits: RiskSettings) -> float:
+    """Return the signed size of a target's first entry. A target with only scale-outs wants the present position."""
     for leg in target.legs:
         if not leg.reduces:
             return leg.size
     side = instrument.goal.side
-    return side * min(keepable_position(instrument, side).size, float(max_target_size(desk.limits)))
+    return side * min(keepable_position(instrument, side).size, float(max_target_size(limits)))
 
 
 def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
-    """Drop the unfilled entries of the strategy's last target, and keep the position that is already held."""
+    """Drop the unfilled entries of the strategy's last target, and keep the position that is already open."""
     auctions.withdraw_entries(desk, instrument)
     if instrument.goal.source == "strategy":
         drop_entries(instrument)
-    if stated := instrument.signal.latest_target:
-        stated.target = replace(stated.target, legs=())
+
+    # The stored target loses its legs too, or they would return when the strategy next regains control.
+    latest = instrument.signal.latest_target
+    if latest:
+        latest.target = replace(latest.target, legs=())
 
 
 def dismiss_strategy(desk: Desk) -> None:
     """Drop the entries of a strategy that was replaced, and ignore its answers that are still on their way."""
+    # The present journal record has replaced the strategy. All records before it now count as answered, so any answer
+    # to one of them, which can only come from the old strategy, is refused as out of date.
     desk.target_watermarks = TargetWatermarks(answered_seq=desk.seq - 1)
+
     for instrument in desk.instrument_list:
         withdraw_entries(desk, instrument)
 
-        # Its stop and take-profit stay only with an open position.
+        # The old strategy's stop and take-profit stay only with an open position.
         if instrument.goal.source == "strategy" and not instrument.trade:
             instrument.goal.levels = None
             instrument.goal.pending_levels = None
 
 
 def return_to_strategy(desk: Desk, instrument: InstrumentState) -> None:
-    """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
-    stated = instrument.signal.latest_target or ReceivedTarget(Target(instrument=instrument.name, legs=()), desk.cause)
-    if stated.is_locked_out:  # its own reason is about the position that has ended
-        flat = replace(stated.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
-        stated = replace(stated, target=flat, received_at=desk.now)
+    """Make the strategy's newest target the goal again. If there is none, the position stays as it is."""
+    received = instrument.signal.latest_target
+    if received is None:
+        received = ReceivedTarget(Target(instrument=instrument.name, legs=()), desk.cause)
+
+    # A target whose side has ended, as at a stop, must not enter again. Its reason is about the position that ended.
+    if received.is_locked_out:
+        flat = replace(received.target, legs=(Leg(size=0.0),), reason="the strategy wants flat")
+        received = replace(received, target=flat, received_at=desk.now)
+
+    # The orders that follow say why an older target is traded now.
     if instrument.goal.source == "vote":
-        reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", stated.target.reason)))
-        stated = replace(stated, target=replace(stated.target, reason=reason[:MAX_NOTE_CHARS]))
-    adopt(desk, instrument, stated, max(valuation.equity(desk), ZERO))
+        reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", received.target.reason)))
+        received = replace(received, target=replace(received.target, reason=reason[:MAX_NOTE_CHARS]))
+    make_goal(desk, instrument, received, max(valuation.equity(desk), ZERO))
 
 
 # The vote
 
 
 def record_vote(desk: Desk, vote: ConsensusReached) -> None:
-    """Store the models' consensus on an instrument until it expires.
-
-    As a new signal, it allows re-entry after a stop.
-    """
+    """Store the models' vote on an instrument until it expires."""
     instrument = desk.instruments[vote.instrument].routed_listing
     signal = instrument.signal
-    lifetime = desk.book.strategy.bias_ttl_min * NS_PER_MIN
-    signal.vote_ends_at = instrument.primary.clock.after(desk.now, lifetime)
+    lifetime_ns = desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    signal.vote_ends_at = instrument.primary.clock.after(desk.now, lifetime_ns)
     signal.vote = vote
+
+    # As a new signal, it may enter again after a stop.
     signal.is_vote_followed = False
     signal.locked_side = 0
+
+    # Its confidence scales the entries, so they must be sized again.
     instrument.goal.sized_seq = 0
     agenda.mark_dirty(desk, instrument)
 
 
 def void_votes(desk: Desk, change: ModelStageChanged) -> None:
-    """Discard each stored consensus that was supported by a model which has now lost its vote. Positions are kept."""
+    """Discard each stored vote that was supported by a model which may no longer vote. Positions are kept."""
     for instrument in desk.instrument_list:
         if instrument.signal.vote and is_voided(instrument.signal.vote, change):
             instrument.signal.vote = None
@@ -273,60 +242,62 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
 
 
 def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
-    it.
-    """
+    """Return whether the models' vote, instead of the strategy, sets an instrument's position."""
     vote = votes.current_vote(desk, instrument)
     settings = desk.book.strategy
-    stated = instrument.signal.latest_target
-    if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in instrument.restrictions:
+    if vote is None or vote.action == "HOLD" or settings.mode == "advisory":
         return False
-    if settings.rule == "none":
+    if NOT_CURRENT in instrument.restrictions:  # a future whose turn has not come
+        return False
+    if settings.rule == "none":  # the book has no strategy
         return True
 
     # A vote on one instrument never takes over a portfolio's weight.
-    if desk.book.has_portfolio or (stated and stated.unit == "weight"):
+    latest = instrument.signal.latest_target
+    if desk.book.has_portfolio or (latest and latest.unit == "weight"):
         return False
 
-    # If the strategy wants the vote's side anyway, it stays in charge, with its own size and levels.
-    agrees = stated and not stated.is_locked_out and stated.side == SIDES[vote.action]
-    return settings.mode == "override" and vote.confidence >= settings.override_confidence and not agrees
+    # If the strategy wants the vote's side anyway, it stays in charge, with its size and levels.
+    strategy_agrees = latest and not latest.is_locked_out and latest.side == SIDES[vote.action]
+    return settings.mode == "override" and vote.confidence >= settings.override_confidence and not strategy_agrees
 
 
-def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
-    """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
-    # No vote applies to a manual trade. Of a routed symbol's listings, only the one that trades follows it.
+def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
+    """Let the models' vote override the strategy or stop doing so, and close a position that the vote opposes."""
+    # No vote applies to a manual trade. Of a routed symbol's listings, it applies only to the one that trades.
     if instrument.goal.is_manual or instrument is not instrument.routed_listing:
         return
     vote = votes.current_vote(desk, instrument)
-    has_rule = desk.book.strategy.rule != "none"
+    has_strategy = desk.book.strategy.rule != "none"
 
-    # An override lasts as long as its vote. Without a rule, the position stays until the next vote.
+    # An override lasts as long as its vote. Without a strategy, the position stays until the next vote.
     if vote and vote_overrules(desk, instrument):
         if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
-            _adopt_vote(desk, instrument, vote)
-        if has_rule:
+            _make_goal_of_vote(desk, instrument, vote)
+        if has_strategy:
             agenda.set_timer(desk, instrument.signal.vote_ends_at, instrument)
-    elif instrument.goal.source == "vote" and has_rule:
+    elif instrument.goal.source == "vote" and has_strategy:
         return_to_strategy(desk, instrument)
 
     # A vote against a position ends its round trip. The goal stays, and enters again once a vote allows that.
     trade = instrument.trade
-    if vote and trade and not trade.ended_by and votes.closes(desk, instrument, trade.side):
+    if vote and trade and not trade.ended_by and votes.demands_close(desk, instrument, trade.side):
         if instrument.goal.side == trade.side:  # otherwise the strategy has left it first
             trade.exit_reason = votes.reason_of(vote)
         trade.ended_by = "target"
+
+        # Between two futures contracts there is nothing to close, so the round trip is over at once.
         trade.pending_roll = None
         instrument.trade = trade if instrument.position.quantity else None
 
 
-def _adopt_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached) -> None:
+def _make_goal_of_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached) -> None:
     """Make a full position on the vote's side the goal. SELL means flat where the instrument cannot be shorted."""
     side = SIDES[vote.action]
     size = 0.0 if side < 0 and not instrument.is_shortable else float(side)
     target = Target(instrument=instrument.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
-    stated = ReceivedTarget(target, vote.id, received_at=vote.observed_at)
-    adopt(desk, instrument, stated, max(valuation.equity(desk), ZERO), "vote")
+    received = ReceivedTarget(target, vote.id, received_at=vote.observed_at)
+    make_goal(desk, instrument, received, max(valuation.equity(desk), ZERO), "vote")
     instrument.signal.is_vote_followed = True
 
 
@@ -334,22 +305,22 @@ def _adopt_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached)
 
 
 def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
-    """Return the portfolio weights that the models voted for.
+    """Return the portfolio weights that the models voted for, by instrument."""
+    present_weights = votes.expected_weights(desk)
+    max_weight = (desk.limits.max_position_pct or inf) / 100
 
-    A weight that they left unchanged may have drifted above the position limit. It is clipped without scaling the
-    others.
-    """
-    expected = votes.expected_weights(desk)
-    most = (desk.limits.max_position_pct or inf) / 100
-    return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
+    weights = {}
+    for name, weight in (vote.weights or {}).items():
+        # A weight that the models have left unchanged may have drifted above the position limit. It is clipped here,
+        # or risk would scale down all the others with it.
+        is_unchanged = weight == present_weights.get(name)
+        weights[name] = max(-max_weight, min(weight, max_weight)) if is_unchanged else weight
+    return weights
 
 
 def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], scale: float) -> None:
-    """Start rebalancing to the weights that the models voted for.
-
-    Where a weight is unchanged, earlier orders continue.
-    """
-    expected = votes.expected_weights(desk)
+    """Start rebalancing to the weights that the models voted for, times `scale`. Unchanged ones keep their orders."""
+    present_weights = votes.expected_weights(desk)
     equity = max(valuation.equity(desk), ZERO)
     tolerance_pct = desk.book.consensus.tolerance_pct
     desk.target_watermarks.weights_expire_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
@@ -357,34 +328,36 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
     for name, instrument in sorted(desk.instruments.items()):
         weight = weights.get(name, 0.0)
 
-        # A changed weight is a new target. So is one that awaits an auction, or that risk has refused.
-        is_pending = name in desk.auction_targets or (
-            instrument.deferral and not instrument.deferral.awaits_exits_since
-        )
-        if weight * scale != expected.get(name, 0.0) or is_pending:
+        # A changed weight is a new target. So is one that awaits an auction, or whose entry risk has rejected.
+        is_rejected = instrument.deferral and not instrument.deferral.awaits_exits_since
+        if weight * scale != present_weights.get(name, 0.0) or name in desk.auction_targets or is_rejected:
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
-            take_target(
-                desk,
-                instrument,
-                ReceivedTarget(target, vote.id, "weight", scale, tolerance_pct, vote_id=vote.id, received_at=desk.now),
-                equity,
+            received = ReceivedTarget(
+                target, vote.id, "weight", scale, tolerance_pct, vote_id=vote.id, received_at=desk.now
             )
+            _apply_or_queue_target(desk, instrument, received, equity)
             continue
 
         # The goal stays. It learns the weight that its position has now, in case its rest has to be sized again.
         leg = instrument.goal.market_leg
         if weight and leg and leg.is_approved and not instrument.goal.is_manual:
             leg.size = abs(weight * scale)
-            if stated := instrument.signal.latest_target:
-                stated.target = replace(stated.target, legs=(Leg(size=weight),))
-                stated.scale = scale
+            latest = instrument.signal.latest_target
+            if latest:
+                latest.target = replace(latest.target, legs=(Leg(size=weight),))
+                latest.scale = scale
 
 
 def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: float) -> str:
-    """Return the weight of an instrument in words, with the answer of each model that has named one."""
-    said = {each.model: each.weights for each in vote.votes if each.weights is not None and name not in each.keeps}
-    answers = ", ".join(f"{model} {100 * weights.get(name, 0.0):.4g} %" for model, weights in said.items())
+    """Return the voted weight of the instrument `name` in words, with the answer of each model that has named one."""
+    # A model abstains on the instruments that it `keeps` as they are.
+    weights_by_model = {
+        verdict.model: verdict.weights
+        for verdict in vote.votes
+        if verdict.weights is not None and name not in verdict.keeps
+    }
+    answers = ", ".join(f"{model} {100 * weights.get(name, 0.0):.4g} %" for model, weights in weights_by_model.items())
     reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
     return reason[:MAX_NOTE_CHARS]
 

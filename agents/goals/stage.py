@@ -6,10 +6,11 @@ Emits:     `PositionWanted`.
 """
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals import adoption, conversions, exits, manual, progress, rolls, sources
+from quorum.agents.goals import adoption, conversions, exits, manual, progress, rolls, sources, validation
+from quorum.agents.goals.fills import on_fill
 from quorum.agents.goals.following import on_market_data
 from quorum.agents.goals.levels import is_tighter, keep_stop, move_stop, wanted_stop
-from quorum.agents.goals.progress import on_adjustment, on_fill
+from quorum.agents.goals.progress import on_adjustment
 from quorum.agents.goals.sizer import needs_sizing, size_entries
 from quorum.agents.goals.sources import on_auction, on_targets, on_weights, voted_weights
 from quorum.agents.instrument import InstrumentState
@@ -50,18 +51,19 @@ __all__ = [
 
 def accepts(desk: Desk, event: TargetsStated) -> bool:
     """Return whether a strategy's targets are valid and up to date. If they are not, alert that they are ignored."""
-    problem = sources.objection(desk, event)
+    problem = validation.why_refused(desk, event)
     if problem and event.targets:
         desk.refuse(f"the targets {event.id} were ignored: {problem}")
     return not problem
 
 
 def on_event(desk: Desk, event: Event) -> None:
-    """Take the result of a vote, a model's loss of its vote, or a corporate action. A failed vote causes no trade."""
+    """Apply the result of a vote, a model's loss of its vote, or a corporate action to the goals."""
     match event:
         case ConsensusReached():
             sources.record_vote(desk, event)
         case ConsensusFailed() if desk.now >= desk.target_watermarks.weights_expire_at:
+            # A failed vote causes no trade. But nothing has replaced the last voted weights, and they are too old.
             sources.expire_weights(desk)
         case ModelStageChanged():
             sources.void_votes(desk, event)
@@ -70,17 +72,18 @@ def on_event(desk: Desk, event: Event) -> None:
             if event.action == "split":
                 conversions.split_goal(desk, instrument, event)
 
-            # `held` is the position before the action, and `quantity` the one after it.
-            if event.held and not event.quantity:
-                progress.follow_cash_out(desk, instrument, sign(event.held))
+            position_before = event.held
+            position_after = event.quantity
+            if position_before and not position_after:
+                progress.on_cash_out(desk, instrument, sign(position_before))
 
 
 def on_order_end(desk: Desk, instrument: InstrumentState, order: Order, reason: str) -> None:
     """Decide what becomes of the unfilled rest of an order that has ended. `reason` is the executor's, for a cancel."""
     if order.params.role == "entry":
-        progress.follow_end(desk, instrument, order, reason)
+        progress.on_entry_end(desk, instrument, order, reason)
     elif order.protects and reason == TOO_SMALL_ALONE:
-        # It has triggered, but its part of the position is below the venue's minimum. An exit closes all of it.
+        # A stop or take-profit has triggered, but its lot is below the venue's minimum. An exit closes the position.
         progress.give_up(desk, instrument, -order.params.side, "stop" if order.params.role == "stop" else "take-profit")
 
 
@@ -98,62 +101,65 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
 
     `is_up_to_date` is False while the book waits for a backlog, a bar or an answer. The exit rules then wait too.
     """
+    # Entries expire, and a target may have a time limit (`until`).
     target = instrument.goal.target
     if instrument.goal.entries_expire_at < NEVER or (target and target.until):
-        progress.follow_deadlines(desk, instrument)
+        progress.apply_deadlines(desk, instrument)
     if instrument.trade and instrument.trade.pending_roll:
-        rolls.end_if_over(desk, instrument, instrument.trade)
+        rolls.protect_pending_roll(desk, instrument, instrument.trade)
 
     # Control passes from an operator to the vote or the strategy, and between those two.
     if instrument.goal.source == "operator":
         manual.end_if_done(desk, instrument)
     if desk.has_voters:
-        sources.follow_vote(desk, instrument)
+        sources.apply_vote(desk, instrument)
 
     if desk.exits and is_up_to_date:
-        exits.follow(desk, instrument)
+        exits.apply_exit_rules(desk, instrument)
     if instrument.goal.unit == "weight":
-        adoption.size_late_reduction(desk, instrument)
+        adoption.resize_delayed_reduction(desk, instrument)
 
 
-def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -> None:
+def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
     """Adapt an instrument's goal to new settings. An open position keeps its stop and its take-profit."""
+    # The limits and the tick size may have changed.
     progress.reset_entry_sizes(instrument)
     conversions.round_legs(desk, instrument)
-    if instrument is instrument.primary:
-        _adapt_vote(desk, instrument, old)
+    if instrument is instrument.primary:  # a symbol's listings share one vote
+        _adapt_vote(desk, instrument, old_book)
 
     # A goal ends with the setting that allowed its source.
     source = instrument.goal.source
-    ends_manual_trades = old.risk.manual_trades and not desk.book.risk.manual_trades
+    ends_manual_trades = old_book.risk.manual_trades and not desk.book.risk.manual_trades
     if (source == "operator" and ends_manual_trades) or (source == "vote" and not desk.has_voters):
         sources.return_to_strategy(desk, instrument)
 
     trade = instrument.trade
     if trade is None:
         return
+
+    # Exit rules that are now off lose what they have stored about the position.
     if trade.exit_state:
-        # Forget what was stored by the exit rules that are now off.
-        trade.exit_state.memories = {
-            name: each for name, each in trade.exit_state.memories.items() if name in desk.exits
-        }
-    if _levels_of(old) != _levels_of(desk.book) or (desk.exits and not trade.exit_state):
-        text = (
-            f"{instrument.name}: the new exits apply to the next position; the open one keeps its stop and take-profit"
-        )
-        desk.alert("warning", text, instrument.name)
+        memories = trade.exit_state.memories
+        trade.exit_state.memories = {setting: memory for setting, memory in memories.items() if setting in desk.exits}
+
+    # A position gets its levels and its exit state when it opens, so the user must know that these do not change.
+    lacks_exit_state = desk.exits and not trade.exit_state
+    if _level_settings(old_book) != _level_settings(desk.book) or lacks_exit_state:
+        text = "the new exits apply to the next position; the open one keeps its stop and take-profit"
+        desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 
 
-def _adapt_vote(desk: Desk, instrument: InstrumentState, old: Book) -> None:
+def _adapt_vote(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
     """Drop the last vote if the voters have changed. Otherwise give it the new lifetime, unless it has expired."""
     signal = instrument.signal
-    if voting_setup(old) != voting_setup(desk.book):
+    if voting_setup(old_book) != voting_setup(desk.book):
         signal.vote = None
     elif signal.vote:
         ends_at = instrument.clock.after(signal.vote.observed_at, desk.book.strategy.bias_ttl_min * NS_PER_MIN)
         signal.vote_ends_at = ends_at if desk.now < signal.vote_ends_at else 0
 
 
-def _levels_of(book: Book) -> tuple[float | None, ...]:
+def _level_settings(book: Book) -> tuple[float | None, ...]:
     """Return the settings that give a position its stop and its take-profit when it opens."""
     return book.exits.stop_pct, book.exits.take_profit_pct, book.strategy.stop_atr, book.strategy.take_profit_atr

@@ -1,10 +1,10 @@
 """What the last vote on an instrument allows. docs/voting.md describes the modes.
 
-    advisory    the strategy trades, and a vote for the other side holds its entries back
+    advisory    the strategy trades, and a vote for the other side blocks its entries
     consensus   an entry needs a vote for its side, and a vote for the other side closes the position
-    override    the same, but a very confident vote takes the strategy's place; see `authors`
+    override    the same, but a very confident vote replaces the strategy; see `sources.py`
 
-A goal that the vote holds back stays remembered. No vote applies to a manual trade, or closes a portfolio's position.
+A goal that the vote blocks is remembered. No vote applies to a manual trade, or closes a portfolio's position.
 """
 
 from itertools import chain
@@ -12,18 +12,19 @@ from itertools import chain
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import OpenQuestion
+from quorum.agents.state.consensus import OpenQuestion, Voting
 from quorum.agents.state.goals import TradeReason
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import QuestionAsked
 
 
 def current_vote(desk: Desk, instrument: InstrumentState) -> ConsensusReached | None:
-    """Return the models' latest consensus on an instrument; None if there is none, or if it has expired."""
+    """Return the models' latest vote on an instrument; None if there is none, or if it has expired."""
     signal = instrument.signal
     return signal.vote if desk.now < signal.vote_ends_at else None
 
@@ -35,115 +36,126 @@ def reason_of(vote: ConsensusReached) -> TradeReason:
 
 
 def supporting_vote(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
-    """Return the models' current vote if it supports this direction and may affect the entry's size and stop; else
-    None.
-    """
+    """Return the current vote if it is for this side and may affect the entry's size and levels; otherwise None."""
     vote = current_vote(desk, instrument)
+    if vote is None or SIDES[vote.action] != side:
+        return None
+
+    # A vote does not change a portfolio's weight or a manual trade.
     goal = instrument.goal
-    return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.is_manual else None
+    return vote if goal.unit == "fraction" and not goal.is_manual else None
 
 
 def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
-    """Return the factor from 0 to 1 for sizing an entry by the models' vote: its confidence times its size hint.
-
-    The factor is 0.5 without a supporting vote. It is 1 for a book without models, a manual trade or a portfolio
-    weight.
-    """
+    """Return the factor from 0 to 1 for sizing an entry by the models' vote: its confidence times its size hint."""
+    # A book without models, a manual trade and a portfolio's weight are not scaled.
     if not desk.book.analysts.models or instrument.goal.is_manual or instrument.goal.unit == "weight":
         return 1.0
+
+    # An entry that the models do not support gets half its size.
     vote = supporting_vote(desk, instrument, side)
-    return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint) if vote else 0.5
+    if vote is None:
+        return 0.5
+    return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint)
 
 
-def _needs_support(desk: Desk) -> bool:
+def _needs_support(book: Book) -> bool:
     """Return whether entries need the support of a vote, and not merely the absence of a veto."""
-    return desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    return book.strategy.mode != "advisory" and not book.votes_on_weights
 
 
 def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
-    """Return whether the models' vote forbids entries in this direction, which also cancels open entry orders."""
-    if not (vote := current_vote(desk, instrument)) or instrument.goal.is_manual:
+    """Return whether the models' vote forbids entries on this side, which also cancels working ones."""
+    vote = current_vote(desk, instrument)
+    if vote is None or instrument.goal.is_manual:
         return False
-    return SIDES[vote.action] == -side or (
-        vote.action == "HOLD" and desk.book.strategy.hold_exits and _needs_support(desk)
-    )
+    if SIDES[vote.action] == -side:
+        return True
+
+    # With the setting `hold_exits`, HOLD means to be flat.
+    return vote.action == "HOLD" and desk.book.strategy.hold_exits and _needs_support(desk.book)
 
 
-def closes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
-    """Return whether the models' vote requires closing a long (`side` 1) or a short (-1) position."""
-    return _needs_support(desk) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
+def demands_close(desk: Desk, instrument: InstrumentState, side: int) -> bool:
+    """Return whether the models' vote requires closing the position on this side."""
+    return _needs_support(desk.book) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
 
 
 def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
-    """Return whether the models' vote permits an entry in this direction.
-
-    A futures roll needs no new supporting vote.
-    """
-    if not _needs_support(desk) or instrument.goal.is_manual or (instrument.trade and instrument.trade.pending_roll):
+    """Return whether the models' vote permits an entry on this side."""
+    # A manual trade and a futures roll need no support in any mode.
+    is_rolling = instrument.trade and instrument.trade.pending_roll
+    if not _needs_support(desk.book) or instrument.goal.is_manual or is_rolling:
         return not vetoes(desk, instrument, side)
-    vote = current_vote(desk, instrument)
 
     # The vote must be for this side, and the side must not have been given up since that vote, as after a stop.
-    return vote is not None and SIDES[vote.action] == side != instrument.signal.locked_side
+    vote = current_vote(desk, instrument)
+    return vote is not None and SIDES[vote.action] == side and side != instrument.signal.locked_side
 
 
-def _waits_for_vote(desk: Desk, instrument: InstrumentState) -> bool:
+# Entries that wait for a vote
+
+
+def _waits_for_vote(book: Book, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entry waits for a pending vote. A manual trade and a roll do not."""
-    return desk.book.waits_for_votes and not (
-        instrument.goal.is_manual or (instrument.trade and instrument.trade.pending_roll)
-    )
+    is_rolling = instrument.trade and instrument.trade.pending_roll
+    return book.waits_for_votes and not (instrument.goal.is_manual or is_rolling)
 
 
-def _stale_at(desk: Desk, lead: InstrumentState) -> int:
+def _price_stale_at(desk: Desk, instrument: InstrumentState) -> int:
     """Return the last time at which risk still accepts an instrument's present price, with a second to spare."""
-    return lead.clock.after(lead.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
+    return instrument.clock.after(instrument.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
 
 
 def premarket_question_at(desk: Desk, instrument: InstrumentState) -> int:
-    """Return when the models will be asked before the market opens, if an entry should wait for that
-    vote; otherwise 0.
-    """
-    lead = instrument.primary
-    schedule = desk.voting.questions.schedules.get(lead.spec.calendar)
-    if not (schedule and lead.calendar and _waits_for_vote(desk, instrument)):
+    """Return when the models will be asked before the market opens, if an entry should wait for that; otherwise 0."""
+    primary = instrument.primary
+    schedule = desk.voting.questions.schedules.get(primary.spec.calendar)
+    if not (schedule and primary.calendar and _waits_for_vote(desk.book, instrument)):
         return 0
 
     # The vote is worth waiting for only if it is asked before the open, and before the last price goes stale.
-    until = min(lead.calendar.opens_at(desk.now), _stale_at(desk, lead))
-    return schedule.next_at if desk.now < schedule.next_at < until else 0
+    latest_useful_at = min(primary.calendar.opens_at(desk.now), _price_stale_at(desk, primary))
+    return schedule.next_at if desk.now < schedule.next_at < latest_useful_at else 0
 
 
 def entry_waits_until(desk: Desk, instrument: InstrumentState) -> int:
-    """Return until when a market entry waits for the models' pending vote, in ns; 0 if it does not wait.
+    """Return the time until which a market entry waits for the models' pending vote; 0 if it does not wait.
 
-    Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
+    Once sent, a market order would fill before a veto could cancel it.
     """
-    schedule = desk.voting.questions.schedules.get(instrument.primary.spec.calendar)
-    if not (schedule and _waits_for_vote(desk, instrument)):
+    primary = instrument.primary
+    schedule = desk.voting.questions.schedules.get(primary.spec.calendar)
+    if not (schedule and _waits_for_vote(desk.book, instrument)):
         return 0
 
     # There is a vote to wait for only if its question is open, or is asked as soon as the last bar arrives.
-    lead = instrument.primary
-    if lead.name not in schedule.awaiting_price and not _has_open_question(desk, lead):
+    if primary.name not in schedule.awaiting_price and not _has_open_question(desk.voting, primary.name):
         return 0
 
-    # The question was asked at its scheduled time, or on news since the last bar or interval began.
+    # The question dates from its last scheduled time. If news has caused it since, it dates from the start of the
+    # present bar or interval between questions, whichever is later.
     settings = desk.book.analysts
-    since_interval = desk.now % (settings.every_min * NS_PER_MIN)
-    since_bar = desk.now % (desk.bar_s * NS_PER_S)
-    asked_at = max(schedule.last_at, desk.now - min(since_interval, since_bar))
-    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, _stale_at(desk, lead))
+    since_interval_ns = desk.now % (settings.every_min * NS_PER_MIN)
+    since_bar_ns = desk.now % (desk.bar_s * NS_PER_S)
+    asked_at = max(schedule.last_at, desk.now - min(since_interval_ns, since_bar_ns))
+
+    # The wait allows for a late bar and for the voters' deadline, but ends before the last price goes stale.
+    vote_due_at = asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S
+    until = min(vote_due_at, _price_stale_at(desk, primary))
     return until if desk.now < until else 0
 
 
-def _has_open_question(desk: Desk, lead: InstrumentState) -> bool:
-    """Return whether a question about an instrument is with the voters, the screening model or the document search."""
-    state = desk.voting
-    searched = (each.draft for each in state.documents.searches.values())
+def _has_open_question(voting: Voting, name: str) -> bool:
+    """Return whether a question on the instrument `name` is with the voters, the screen or the document search."""
+    being_researched = (search.draft for search in voting.documents.searches.values())
     questions = chain[OpenQuestion | QuestionAsked](
-        state.tally.open_questions.values(), state.screen.unanswered.values(), searched
+        voting.tally.open_questions.values(), voting.screen.unanswered.values(), being_researched
     )
-    return any(each.instrument == lead.name for each in questions)
+    return any(question.instrument == name for question in questions)
+
+
+# Votes on weights
 
 
 def expected_weights(desk: Desk) -> dict[str, float]:
@@ -152,26 +164,29 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     An increase that is blocked by a halt or a rejection is left out. Otherwise every vote to keep the weights unchanged
     would request that increase again.
     """
-    equity = abs(float(valuation.equity(desk))) or 1.0
+    equity = abs(float(valuation.equity(desk))) or 1.0  # never a division by zero
     weights = {}
     for name, instrument in sorted(desk.instruments.items()):
         goal = instrument.goal
 
-        # An entry that only waits for other positions' exits will go ahead, so it is not held up.
-        is_held_up = desk.restriction_on(instrument, "stop", "close") or (
-            instrument.deferral and not instrument.deferral.awaits_exits_since
-        )
-        later = desk.auction_targets.get(name)
-        leg = None if is_held_up else goal.market_leg
+        # An entry that is deferred only for other positions' exits will go ahead, so it is not blocked.
+        is_rejected = instrument.deferral and not instrument.deferral.awaits_exits_since
+        is_blocked = desk.restriction_on(instrument, "stop", "close") or is_rejected
+        leg = None if is_blocked else goal.market_leg
 
-        # A weight that has no approved quantity yet counts as stated. Otherwise its quantity counts at the last price.
-        if later and not (later[-1].only_reduces or is_held_up):
-            weights[name] = later[-1].target.legs[0].size * later[-1].scale
-        elif leg and not leg.is_approved:
+        # A weight that waits for an auction, or has no approved quantity yet, counts as it was requested.
+        queued = desk.auction_targets.get(name)
+        if queued and not (queued[-1].only_reduces or is_blocked):
+            weights[name] = queued[-1].target.legs[0].size * queued[-1].scale
+            continue
+        if leg and not leg.is_approved:
             weights[name] = goal.side * leg.size
-        else:
-            staying = min(instrument.position_on(goal.side), goal.max_quantity)
-            if quantity := max(staying, leg.quantity if leg else ZERO):
-                notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
-                weights[name] = goal.side * notional / equity
+            continue
+
+        # Otherwise the quantity that the goal keeps or enters counts at the last price.
+        kept_quantity = min(instrument.position_on(goal.side), goal.max_quantity)
+        quantity = max(kept_quantity, leg.quantity if leg else ZERO)
+        if quantity:
+            notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
+            weights[name] = goal.side * notional / equity
     return weights

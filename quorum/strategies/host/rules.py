@@ -13,9 +13,10 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.goals.adoption import SIZE_TOLERANCE, why_legs_invalid
+from quorum.agents.goals.adoption import SIZE_TOLERANCE
 from quorum.agents.goals.auctions import target_size
 from quorum.agents.goals.sizer import max_target_size
+from quorum.agents.goals.validation import why_legs_invalid
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import NOT_SHORTABLE
 from quorum.agents.state.goals import SignalEnd, Trade

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.goals.adoption import LEVEL_PCT_RANGE
+from quorum.agents.goals.validation import LEVEL_PCT_RANGE
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE
 from quorum.series.define import REMOVE, Want

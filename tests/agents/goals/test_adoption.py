@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.goals.adoption import why_legs_invalid, with_inherited_levels
+from quorum.agents.goals.adoption import with_inherited_levels
+from quorum.agents.goals.validation import why_legs_invalid
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import Leg, Target

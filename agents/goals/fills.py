@@ -1,0 +1,316 @@
+"""Updates an instrument's goal and its round trip, the `Trade`, with each fill. The position is already booked."""
+
+from decimal import Decimal
+
+from quorum.agents.desk import Desk
+from quorum.agents.goals.adoption import set_levels, size_scale_outs
+from quorum.agents.goals.levels import atr_distance, tighter_stop
+from quorum.agents.goals.progress import change_side, give_up, give_up_all, on_adjustment, reset_entry_sizes
+from quorum.agents.goals.votes import supporting_vote
+from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.instrument import InstrumentState
+from quorum.agents.policy.suggested_levels import on_side
+from quorum.agents.state.goals import ExitState, SizedLeg, Trade
+from quorum.agents.state.orders import Lot, Order, OrderParams
+from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.targets import Levels
+
+
+def on_fill(
+    desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None, position_before: Decimal
+) -> None:
+    """Update the goal and the round trip after a fill has been booked. `order` is None if it is not the book's."""
+    fill_side = 1 if fill.side == "buy" else -1
+    reduced_side = -fill_side
+    has_reduced = position_before * fill_side < ZERO
+
+    if has_reduced and order is None and instrument.position_on(reduced_side):
+        # Someone else has closed some of the position. The rest stays, with its stop.
+        on_adjustment(desk, instrument, position_before)
+    elif has_reduced:
+        if instrument.trade and not instrument.trade.ended_by:
+            _on_reduced(desk, instrument, instrument.trade, reduced_side, order, abs(position_before))
+
+        # A future that is closed for a roll continues its round trip in the next contract.
+        trade = instrument.trade
+        is_rolling = trade is not None and trade.pending_roll is not None and not trade.ended_by
+        if not (instrument.position_on(reduced_side) or is_rolling):
+            _on_closed(desk, instrument, reduced_side)
+
+    # One fill can close a position and open the opposite one.
+    lot = instrument.orders.lots.get(fill.order)
+    if lot and lot.quantity:
+        _on_increased(desk, instrument, fill, lot, max(position_before * fill_side, ZERO))
+
+
+# Exits
+
+
+def _on_reduced(
+    desk: Desk, instrument: InstrumentState, trade: Trade, side: int, order: Order | None, quantity_before: Decimal
+) -> None:
+    """End a round trip or lower its size, after a fill of `order` has reduced its position on this side."""
+    goal = instrument.goal
+    quantity = instrument.position_on(side)
+
+    # The order says why the position has shrunk. Without an order of the book's, it was closed from outside.
+    if order is None:
+        give_up(desk, instrument, side, "closed")
+    elif _is_abandoned(instrument, trade, order, quantity_before):  # the strategy has left it
+        trade.ended_by = "target"
+    elif order.protects:
+        give_up(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
+    elif order.params.limit and order.params.role == "exit" and goal.side == side:
+        _on_scaled_out(desk, instrument, trade, order, quantity_before)
+    elif trade.pending_roll:  # the position keeps its size in the next contract
+        return
+
+    # What remains is a reduction at the market. Once it is complete, the size is exactly the wanted one.
+    elif goal.market_leg and goal.side == side and goal.market_leg.quantity == quantity:
+        trade.size = goal.market_leg.size
+    else:
+        trade.size *= float(quantity / quantity_before)
+        if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
+            reset_entry_sizes(instrument)
+
+
+def _is_abandoned(instrument: InstrumentState, trade: Trade, filled_order: Order, quantity_before: Decimal) -> bool:
+    """Return whether the strategy has left a position that `filled_order` has just reduced, so that all of it closes.
+
+    That holds even if the strategy has come back before its exit could be canceled. The new signal then gets a new
+    entry, with a new stop.
+    """
+    # A portfolio's weight and a futures roll keep what is left.
+    if instrument.goal.unit == "weight" or trade.pending_roll:
+        return False
+    if instrument.goal.side != trade.side:
+        return True
+
+    # The strategy has come back if a market exit of the whole position is being canceled. The order that has filled
+    # has shrunk together with the position; any other still has the quantity from before the fill.
+    market_exit = OrderParams("exit", -trade.side)
+    for order in instrument.orders.working.values():
+        whole_position = instrument.position_on(trade.side) if order is filled_order else quantity_before
+        if order.is_canceling and order.params == market_exit and order.open_quantity >= whole_position:
+            return True
+    return False
+
+
+def _on_scaled_out(
+    desk: Desk, instrument: InstrumentState, trade: Trade, order: Order, quantity_before: Decimal
+) -> None:
+    """Update the goal and the round trip after a limit exit, or scale-out, has reduced the position."""
+    goal = instrument.goal
+    quantity = instrument.position_on(trade.side)
+    if not quantity:
+        give_up(desk, instrument, trade.side, "limit exit")
+        return
+    trade.size *= float(quantity / quantity_before)
+
+    # A scale-out brings its stop and take-profit once its order has filled, even if an add has left more to close.
+    for leg in goal.scale_outs:
+        if leg.limit == order.params.limit and not order.open_quantity:
+            set_levels(goal, leg.levels)
+
+    # A scale-out's quantity is the position that remains after it. Each one that the position has fallen to is done.
+    completed = [leg for leg in goal.scale_outs if quantity <= leg.quantity < quantity_before]
+    for leg in completed:
+        goal.scale_outs.remove(leg)
+        set_levels(goal, leg.levels)
+        if leg.quantity == quantity:
+            trade.size = leg.size
+
+    # What was closed is not entered again, neither here nor in the next futures contract.
+    goal.max_quantity = min(goal.max_quantity, quantity)
+    goal.market_leg = None
+    goal.filled_entries = []
+    roll = trade.pending_roll
+    if roll:
+        trade.pending_roll = roll._replace(quantity=roll.quantity - (quantity_before - quantity))
+
+
+def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
+    """End the round trip of a position that is now closed, and decide whether its goal may open it again."""
+    # If a stop or the like has ended it, a vote from before this last fill is no new signal.
+    if instrument.trade and instrument.trade.ended_by not in (None, "target"):
+        instrument.signal.locked_side = side
+    instrument.trade = None
+
+    # The resting entries that had filled are missing again.
+    goal = instrument.goal
+    goal.resting_entries = sorted([*goal.filled_entries, *goal.resting_entries], key=lambda leg: leg.size)
+    goal.filled_entries = []
+    if goal.side != side:
+        return
+
+    if goal.is_manual or not goal.entries:
+        # A manual trade is never entered again, and a goal without entries cannot be.
+        give_up(desk, instrument, side, "closed")
+    elif all(leg.side != side for leg in goal.entries):
+        # Its only entries were to reverse the position, and nothing is left to reverse.
+        give_up_all(desk, instrument, "closed")
+    else:
+        # A restriction has closed it, so it is entered afresh once that is lifted.
+        reset_entry_sizes(instrument)
+
+
+# Entries
+
+
+def _on_increased(
+    desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, quantity_before: Decimal
+) -> None:
+    """Open or enlarge the round trip after an entry's fill. `quantity_before` is the earlier position on its side."""
+    goal = instrument.goal
+    side = lot.side
+    quantity = instrument.position_on(side)
+
+    # The fill serves the legs that the position had not reached before, smallest first.
+    unreached_legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > quantity_before]
+    filled_leg = unreached_legs[0] if unreached_legs else None
+
+    # Of two stop entries on opposite sides, the first to fill decides the goal's side.
+    if unreached_legs and not quantity_before and goal.side != side and not goal.market_leg:
+        change_side(goal, side)
+        goal.resting_entries = [leg for leg in goal.resting_entries if leg.side == side]
+
+    trade = instrument.trade
+    if trade is None or trade.side != side:
+        trade = _open_trade(desk, instrument, fill, lot, filled_leg)
+        instrument.trade = trade
+    elif trade.pending_roll and not quantity_before:
+        # A roll has arrived in the next contract. The round trip keeps its entry price; its size is counted below.
+        trade.entry_offset = trade.pending_roll.entry_price - fill.price
+        trade.pending_roll = None
+        trade.size = 0.0
+    else:
+        _on_added(trade, fill, lot, filled_leg, float(quantity_before / quantity))
+
+    # The size grows by the legs that the fill serves.
+    covered_quantity = quantity_before
+    if unreached_legs and goal.side == side and not trade.ended_by:
+        _credit_legs(instrument, trade, unreached_legs, quantity_before)
+        covered_quantity = unreached_legs[-1].quantity
+
+    # A fill beyond them is no longer wanted. It counts too, pro rata to its order, as the next target starts from here.
+    if quantity > covered_quantity:
+        trade.size += lot.size * float((quantity - covered_quantity) / lot.ordered_quantity)
+
+
+def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
+    """Return a new round trip with the levels that its entry was placed with. `leg` is None if no goal wants it now."""
+    side = lot.side
+    stop = lot.stop.price if lot.stop else None
+    trade = Trade(side, opened_at=min(fill.occurred_at, desk.now), requested_stop=stop, stop=stop)
+    trade.take_profit = lot.take_profit.price if lot.take_profit else None
+
+    # The market leg has the goal's levels, and a resting leg has its own.
+    if leg:
+        levels = instrument.goal.levels if leg is instrument.goal.market_leg else leg.levels
+        if levels and levels.trail_pct:
+            trade.trail_pct = levels.trail_pct
+
+    # The book's exit rules see prices multiplied by the side, so that higher is always better.
+    if desk.exits:
+        atr = measured_atr(desk, instrument)
+        trade.exit_state = ExitState(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
+        if not atr:
+            text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
+            desk.alert("info", f"{instrument.name}: {text}", instrument.name)
+
+    # A stop that comes from trailing, the settings or a vote is a bound that no later target may widen.
+    if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
+        trade.widest_stop = _widest_stop(desk, instrument, trade, fill.price)
+    return trade
+
+
+def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_price: Decimal) -> Decimal | None:
+    """Return the price beyond which no later target may move a new position's stop, or None if there is no such bound.
+
+    It is the nearest of the stops that the book's settings, trailing and the vote ask for.
+    """
+    side = trade.side
+    tick = instrument.spec.at(desk.now).tick_size
+
+    distances = []
+    if desk.book.strategy.stop_atr:
+        distances.append(atr_distance(instrument, desk.book.strategy.stop_atr, tick))
+    percents = trade.trail_pct, desk.book.exits.stop_pct
+    distances += [distance_of(fill_price, exact(percent), tick) for percent in percents if percent]
+
+    # The vote's stop counts only if it is on the losing side of the fill.
+    vote = supporting_vote(desk, instrument, side)
+    voted_stop = on_side(vote.stop_price, float(fill_price), -side) if vote else None
+    if voted_stop:
+        distances.append(abs(fill_price - exact(voted_stop)))
+    if not distances:
+        return None
+
+    # The stop that was placed with the entry stays, even if the fill has made it a little wider than that. So the wider
+    # of the two is returned, which is the tighter one for the opposite side.
+    nearest = level_on_tick(fill_price - side * min(distances), tick, -side)
+    return tighter_stop(-side, trade.stop, nearest)
+
+
+def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
+    """Update a round trip after a fill has enlarged it. `share_before` is the old position's share of the new one."""
+    is_first_fill = lot.quantity == fill.quantity
+    if is_first_fill and not (leg and leg.has_filled):  # a retry of the same leg is no new add
+        trade.add_count += 1
+
+    # An add may bring a stop. If the position has none, that stop would end all of it, so it protects all of it.
+    # Otherwise the add keeps its stop only if that is tighter than the position's.
+    stop = lot.stop.price if lot.stop and is_first_fill else None
+    if stop and not trade.stop:
+        trade.stop = stop
+        trade.requested_stop = stop
+    elif stop and tighter_stop(trade.side, trade.stop, stop) != trade.stop:
+        trade.stops_by_entry[fill.order] = stop
+
+    # The gain in earlier futures contracts belongs only to the share of the position that came from them.
+    if trade.add_count:
+        trade.entry_offset *= exact(share_before)
+
+
+def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg], quantity_before: Decimal) -> None:
+    """Count a position's increase towards its entry legs: raise the trade's size, and retire the completed legs.
+
+    `legs` are those above `quantity_before`, smallest first. A leg's size and quantity are the whole position's.
+    """
+    goal = instrument.goal
+    quantity = instrument.position_on(trade.side)
+    quantity_below = quantity_before
+    for leg in legs:
+        # The trade's vote factor is the mean of its legs' factors, weighted by what each adds.
+        if not leg.has_filled and leg.size > trade.size:
+            added_share = 1.0 - trade.size / leg.size
+            trade.vote_factor += added_share * (leg.vote_factor - trade.vote_factor)
+        leg.has_filled = True
+
+        # A resting leg brings its levels with its fill. After an add, levels in percent move to the new average price.
+        if leg is not goal.market_leg:
+            set_levels(goal, leg.levels)
+        elif leg.levels and trade.add_count:
+            set_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
+
+        # A leg that has partly filled adds its size pro rata.
+        if quantity < leg.quantity:
+            filled_share = float((quantity - quantity_below) / (leg.quantity - quantity_below))
+            trade.size += (leg.size - trade.size) * filled_share
+            break
+        trade.size = leg.size
+        leg.is_approved = True
+        quantity_below = leg.quantity
+        if quantity == leg.quantity:
+            break
+
+    # What has filled may be kept, up to the largest leg. Anything beyond that will be closed.
+    goal.max_quantity = max(goal.max_quantity, min(quantity, legs[-1].quantity))
+
+    # Resting entries that the position has reached wait no longer.
+    resting = goal.resting_entries
+    if resting:
+        goal.filled_entries += [leg for leg in resting if leg.side == trade.side and leg.quantity <= quantity]
+        goal.resting_entries = [leg for leg in resting if leg.side != trade.side or leg.quantity > quantity]
+    size_scale_outs(instrument)

@@ -24,13 +24,13 @@ def test_a_refused_fill_is_in_doubt_until_its_executor_sends_it_corrected() -> N
             while not wait([response], 0.02).done:
                 rig.host.turn()
             rig.trade(2, 100.0)
-            return response.result().is_success, rig.host.trading.desk.processed().unbooked
+            return response.result().is_success, rig.host.trading.desk.progress_report().unbooked
 
         wait_for(server.sources.live)
         fill = rig.stamp() | {"type": "OrderFilled", "key": BTC, "book": BOOK.name, "order": "a", "side": "sell"}
         fill |= {"quantity": "3", "price": "0", "fee": "0", "leaves_quantity": "0"}
         assert post("publish", fill) == (False, None)
         assert post("execute", fill) == (False, {BTC: -3})
-        assert "invariant" in rig.host.trading.desk.processed().halts
+        assert "invariant" in rig.host.trading.desk.progress_report().halts
         assert post("execute", fill | {"price": "100"}) == (True, None)
         assert post("execute", fill | {"id": "b", "price": "100"}, {"type": "Typo"}) == (False, {BOOK.name: None})

@@ -30,7 +30,7 @@ def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, m
     assert old.running.desk
     fill_memory(old.running.desk, rag.max_trades, old.now)
     old.software, handed_over, snapshots = Software("0.0", "old"), old.running.snapshot(), Snapshots(kafka)
-    snapshots.save(old.saved(), 1)
+    snapshots.save(old.to_snapshot(), 1)
     snapshots.finish()
 
     desk = process_all(kafka, 1, rag=rag)

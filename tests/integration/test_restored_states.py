@@ -66,14 +66,14 @@ class Life:
         account = PaperBook(BOOK, self._book)
         self.topics[PAPER_FILLS].append(kafka_record(0, pause(0)))
         for minute, entries in enumerate(self._journal()):
-            for event in (*host.feed(entries), host.processed()):
+            for event in (*host.feed(entries), host.progress_report()):
                 self._add(event)
             position = SequencerCheckpoint({BOOK: host.seq}, {TARGETS: {str(N): 7}, FILLS: {str(N): 7}})
             headers = packed(frame_headers(position, len(entries)))
             value = pack([*map(encode, entries)])
             self.topics[JOURNAL].append(KafkaRecord(2 * minute, host.now // NS_PER_MS, 1, None, headers, value))
             if minute and minute % 10 == 0:
-                saved = host.saved()
+                saved = host.to_snapshot()
                 account.seq = host.seq
                 account.now = host.now
                 self._add(replace(saved, state=saved.state[:100]), 2 * minute + 1)

@@ -274,7 +274,7 @@ def test_a_start_after_a_crash_is_reported_once_and_one_after_a_shutdown_is_not(
 
     assert warnings_after_a_run() == 0
     with monkeypatch.context() as crash:
-        crash.setattr(Sequencer, "_shut_down", lambda _: None)
+        crash.setattr(Sequencer, "_record_shutdown", lambda _: None)
         assert warnings_after_a_run() == 0
     assert warnings_after_a_run() == 1
     assert warnings_after_a_run() == 1

@@ -65,7 +65,7 @@ class Scene:
         return entries
 
     def decide(self, request: Event) -> None:
-        KafkaPublisher(self.kafka).publish([*self._host.feed(self.sequence(request)), self._host.processed()])
+        KafkaPublisher(self.kafka).publish([*self._host.feed(self.sequence(request)), self._host.progress_report()])
 
     def recovered(self) -> Start:
         event_log = KafkaLog(self.kafka)

@@ -76,7 +76,7 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
         emitted += [encode(event) for event in host.feed(journal[lo:hi])]
         lo = hi
         if random.random() < 0.1:
-            saved = host.saved()
+            saved = host.to_snapshot()
             host = BookRunner(name)
             assert host.restore(saved)
     assert emitted == [encode(event) for answers in simulated.answers for event in answers]

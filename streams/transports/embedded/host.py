@@ -149,7 +149,7 @@ class TradingState:
                 break
 
         # A progress report's id contains a hash of all events that the desk has emitted.
-        if desk.processed().id != last_progress.id:
+        if desk.progress_report().id != last_progress.id:
             desk.stop(desk.takeover_error(last_progress), now)
 
     def decide(self, records: Sequence[Event], commit_time_of: Callable[[int], int | None]) -> list[Event]:
@@ -436,7 +436,7 @@ class EmbeddedRunner(WorkerService):
         """
         if not self._has_unreported_progress:
             return []
-        progress = self.trading.desk.processed()
+        progress = self.trading.desk.progress_report()
         self._has_unreported_progress = False
         metrics.show_value(progress)
         return [(PROGRESS, progress)]
@@ -488,7 +488,7 @@ class EmbeddedRunner(WorkerService):
         if not trading.can_be_saved or trading.desk.seq != self._numbering.seqs.get(self._book_name):
             return []
         self._next_snapshot_at = self._clock() + SNAPSHOT_EVERY_NS
-        return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
+        return _with_topics([trading.account.saved(Offsets()), trading.desk.to_snapshot()])
 
     def _apply_settings_to_intake(self) -> None:
         """Have the intake accept the inputs that the book's present settings read, if those settings have changed."""

@@ -266,7 +266,7 @@ class BookRunner:
         origin = f"{self.name}/{current.code_sha256}"
         return derived_event(SoftwareChanged, origin, "software", self.seq, book=self.name, at=at, **fields)
 
-    def saved(self) -> StateSaved:
+    def to_snapshot(self) -> StateSaved:
         """Build a snapshot: the compressed state of the book and this runner, with the `seq` that it reflects."""
         content = BookRunnerState(
             encoded_book=self.running.snapshot(),
@@ -324,7 +324,7 @@ class BookRunner:
         self._strategy_bars_needed = state.strategy_bars_needed
         return True
 
-    def processed(self) -> JournalProcessed:
+    def progress_report(self) -> JournalProcessed:
         """Build the book's progress report: its `seq`, when it next needs a clock event, and a summary for the status.
 
         The report's id contains the hash of all emitted event ids, so equal reports mean equal output.
@@ -370,7 +370,7 @@ class BookRunner:
         """Return whether this desk has emitted the same events as the one that wrote the report `published`."""
         # The id contains a hash of all emitted events. The summary for the status is not compared, because an older
         # report may lack it.
-        progress = self.processed()
+        progress = self.progress_report()
         compared_fields = "id", "seq", "observed_at", "due", "orders", "requests"
         return all(getattr(progress, field) == getattr(published, field) for field in compared_fields)
 

@@ -169,7 +169,7 @@ class DeskPartition:
         """
         for book, runner in self.runners.items():
             if runner.seq > reported_seqs.get(book, 0):
-                progress = runner.processed()
+                progress = runner.progress_report()
                 self.unsent_progress[book] = progress
                 show_value(progress)
 
@@ -228,7 +228,7 @@ class DeskPartition:
             if runner is None or runner.failure is not None or runner.running.desk is None:
                 continue
 
-            saved = runner.saved()
+            saved = runner.to_snapshot()
             self.snapshots.save(saved, self.resume_offsets.get(book, 0))
             # A large state is saved less often, which limits the bytes that a book writes in a day.
             self._rounds_to_skip[book] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND

@@ -129,7 +129,7 @@ def _resume_sending(partition: DeskPartition, runner: BookRunner) -> None:
     partition.publisher.confirm()
 
     # This version cannot repeat the earlier decisions, so the snapshot gets a key that no later one replaces.
-    upgrade_snapshot = replace(runner.saved(), key=runner.name + UPGRADE)
+    upgrade_snapshot = replace(runner.to_snapshot(), key=runner.name + UPGRADE)
     partition.snapshots.save(upgrade_snapshot, partition.resume_offsets[runner.name])
 
 

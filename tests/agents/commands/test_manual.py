@@ -349,9 +349,9 @@ def test_a_desks_progress_names_what_its_strategy_leaves_alone() -> None:
     scene = short_by_hand()
     host = BookRunner("book")
     host.running.desk = scene.desk
-    assert ((before := host.processed()).manual, before.locked) == ((BTC,), ())
+    assert ((before := host.progress_report()).manual, before.locked) == ((BTC,), ())
     fill_all(scene, scene.send(request(4.2, "flat")))
-    assert ((after := host.processed()).manual, after.locked) == ((), (BTC,))
+    assert ((after := host.progress_report()).manual, after.locked) == ((), (BTC,))
 
 
 def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:

@@ -347,7 +347,7 @@ def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
     host = BookRunner("book", case.desk.book)
     successor = BookRunner("book")
     host.feed([CorporateActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
-    assert successor.restore(host.saved())
+    assert successor.restore(host.to_snapshot())
     [split] = successor.unanswered
     answer = OtherHoldingChanged(**case.envelope("followed"), cause=split.id, quantity=Decimal(0), reason="action")
     successor.feed([replace(answer, seq=2)])

@@ -153,7 +153,7 @@ class Session:
         return BookResumed(**self._stamp(), key=BOOK.name, operator="ann")
 
     def _outcome(self, kill):
-        self._log.overview.apply(self._host.processed())
+        self._log.overview.apply(self._host.progress_report())
         return wait_for_effect(self._log, kill, self._host.seq, deadline_s=0)
 
     @property
@@ -176,7 +176,7 @@ class Session:
         return TargetsStated(**self._stamp(), key=BOOK.name, targets=(target,), saw=self._host.seq)
 
     def _restart(self):
-        saved = self._host.saved()
+        saved = self._host.to_snapshot()
         self._host = BookRunner(BOOK.name)
         assert self._host.restore(saved)
         self._intake = Intake([BOOK])
@@ -202,7 +202,7 @@ class Session:
         self._numbering.append_clock(BOOK.name, self.now, records)
         self._decide(records)
         self._check_stalls()
-        if self._must_be_halted and "invariant" not in (self._host.processed().halts or {}):
+        if self._must_be_halted and "invariant" not in (self._host.progress_report().halts or {}):
             self.findings.append("not halted: a fill was refused")
 
     def _record_of(self, event):
@@ -273,7 +273,7 @@ class Session:
         """The operator hears of a market order that has been accepted, and then left alone for over a minute."""
         for id in self._open.keys() & self._heard_at.keys():
             is_stalled = self._requests[id].order_type == "market" and self.now - self._heard_at[id] > 62 * NS_PER_S
-            if is_stalled and not (self._is_told(id) and self._host.processed().stalled):
+            if is_stalled and not (self._is_told(id) and self._host.progress_report().stalled):
                 self.findings.append(f"not told: market order {id} has not ended")
 
     def _is_told(self, words):

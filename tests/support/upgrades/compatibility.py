@@ -79,7 +79,7 @@ def _desk(book: str, events: Mapping[str, list[Event]], *, is_first_release: boo
         if _state(host, is_first_release=is_first_release) != _state(rebuilt, is_first_release=is_first_release):
             yield f"{where} is not the state that the journal leads to"
         host.feed(journal)
-        if host.failure or host.processed().id != last.id:
+        if host.failure or host.progress_report().id != last.id:
             yield f"{where} leads to other events than the release emitted: {host.failure}"
 
 

@@ -243,7 +243,7 @@ def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, 
     assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     archive(rig)
     before = rows(rig.log.store)
-    decided = rig.host.trading.desk.processed()
+    decided = rig.host.trading.desk.progress_report()
     with patch.object(Database, "copy_to", copy_and_go_on):
         assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     rig.log.store.close()
@@ -254,7 +254,7 @@ def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, 
     with closing(restored.store), restored.store.owned():
         assert rows(restored.store) == before
         again = Rig(restored, rig.now)
-        assert again.host.trading.desk.processed() == decided
+        assert again.host.trading.desk.progress_report() == decided
         again._numbers = rig._numbers
         again.trade(30)
         assert again.host.trading.desk.orders > decided.orders

@@ -219,13 +219,13 @@ def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path
 def test_a_damaged_snapshot_costs_only_time(rig: Rig) -> None:
     rig.open_position()
     rig.host.turn(is_last=True)
-    expected = rig.host.trading.desk.processed()
+    expected = rig.host.trading.desk.progress_report()
     row = rig.log.store.last(SNAPSHOTS)
     assert row is not None
     damaged = encode(replace(rig.log.store.event(row), state=b"rot"))
     sql(rig, "UPDATE events SET value = ? WHERE position = ?", damaged, row.position)
     rig.restart()
-    assert rig.host.trading.desk.processed() == expected
+    assert rig.host.trading.desk.progress_report() == expected
     assert not rig.host.trading.answers(rig.now + NS_PER_S)
 
 

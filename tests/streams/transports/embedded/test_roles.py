@@ -163,7 +163,7 @@ def test_a_follower_with_a_short_window_still_has_the_position_and_the_pause(mon
         assert timeline.first_seq > rig.entries(BookPaused)[0].seq
         assert (state.status, state.seq) == ("paused", rig.host.trading.desk.seq)
         assert (state.instruments[0].quantity, state.instruments[0].price) == (rig.position, 1_000.6)
-        assert len(state.orders) == rig.host.trading.desk.processed().working_orders > 0
+        assert len(state.orders) == rig.host.trading.desk.progress_report().working_orders > 0
 
 
 def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.CaptureFixture[str]) -> None:

@@ -69,7 +69,7 @@ def status(rig: Rig, at: int = 0) -> BookStatus:
         stops: dict[tuple[str, str], float] = {
             (x.instrument, x.stop_kept): float(x.stops[0]) for x in found.holdings if x.stops
         }
-        assert standing_of(host, host.processed()) == BookGauges(found.state, found.money, stops)
+        assert standing_of(host, host.progress_report()) == BookGauges(found.state, found.money, stops)
     return found
 
 

@@ -53,12 +53,14 @@ def test_batching_and_restarts_do_not_change_the_output(places: list[int], resta
     for lo, hi in pairwise(places):
         lines += emitted(host, JOURNAL[lo:hi])
         if restart and host.seq:
-            saved = host.saved()
+            saved = host.to_snapshot()
             host = BookRunner(HISTORY.book.name, HISTORY.book)
             assert host.restore(decode_trusted(encode(saved)))  # type: ignore[arg-type]
     assert lines == ALL
-    assert host.processed() == WHOLE.processed()
-    assert host.processed().orders == sum(b'"type":"OrderRequested"' in e or b'"CancelRequested"' in e for e in ALL)
+    assert host.progress_report() == WHOLE.progress_report()
+    assert host.progress_report().orders == sum(
+        b'"type":"OrderRequested"' in e or b'"CancelRequested"' in e for e in ALL
+    )
 
 
 def test_progress_has_the_published_positions_and_their_checksum() -> None:
@@ -66,10 +68,10 @@ def test_progress_has_the_published_positions_and_their_checksum() -> None:
     held = dict[str, Decimal]()
     for entry in JOURNAL:
         held |= {e.instrument: e.quantity for e in host.feed([entry]) if isinstance(e, PositionChanged)}
-        assert host.processed().gross_quantity == sum(map(abs, held.values()))
-        assert host.processed().positions == {name: quantity for name, quantity in held.items() if quantity}
+        assert host.progress_report().gross_quantity == sum(map(abs, held.values()))
+        assert host.progress_report().positions == {name: quantity for name, quantity in held.items() if quantity}
     assert held
-    assert host.agrees_with(msgspec.structs.replace(host.processed(), gross_quantity=None, positions=None))
+    assert host.agrees_with(msgspec.structs.replace(host.progress_report(), gross_quantity=None, positions=None))
 
 
 def test_progress_counts_the_working_orders() -> None:
@@ -80,8 +82,8 @@ def test_progress_counts_the_working_orders() -> None:
         for event in (entry, *host.feed([entry])):
             projection.apply(event)
         counts.add(len(projection.orders))
-        assert host.processed().working_orders == len(projection.orders)
-        assert host.agrees_with(msgspec.structs.replace(host.processed(), working_orders=0))
+        assert host.progress_report().working_orders == len(projection.orders)
+        assert host.agrees_with(msgspec.structs.replace(host.progress_report(), working_orders=0))
     assert len(counts) > 1
 
 
@@ -89,8 +91,8 @@ def test_different_decisions_have_different_progress_ids() -> None:
     book = msgspec.structs.replace(HISTORY.book, mark_every_min=2 * HISTORY.book.mark_every_min)
     other = BookRunner(book.name, book)
     assert emitted(other, JOURNAL) != ALL
-    assert other.processed().id != WHOLE.processed().id
-    assert (other.processed().seq, other.processed().key) == (WHOLE.seq, HISTORY.book.name)
+    assert other.progress_report().id != WHOLE.progress_report().id
+    assert (other.progress_report().seq, other.progress_report().key) == (WHOLE.seq, HISTORY.book.name)
 
 
 def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
@@ -116,7 +118,7 @@ def emitted_after(entries: int) -> list[bytes]:
 
 
 def test_rejects_a_damaged_or_foreign_snapshot() -> None:
-    saved = after(60).saved()
+    saved = after(60).to_snapshot()
     fresh = BookRunner(HISTORY.book.name, HISTORY.book)
     assert not fresh.restore(msgspec.structs.replace(saved, state=saved.state[:-1] + b"?"))
     assert not fresh.restore(msgspec.structs.replace(saved, book="other"))
@@ -151,7 +153,7 @@ def test_settings_of_another_version_stop_the_book_without_a_usable_snapshot() -
     assert isinstance(failed, ProcessingFailed)
     assert "start the version that made them" in failed.error
     host.seq = 100
-    assert not BookRunner("book").restore(host.saved()), "an older release has saved it"
+    assert not BookRunner("book").restore(host.to_snapshot()), "an older release has saved it"
 
 
 def test_a_retired_book_cannot_be_restarted() -> None:

@@ -66,9 +66,9 @@ def test_no_untrusted_code_runs_from_a_journal_or_a_snapshot() -> None:
 def test_the_countdown_ends_on_the_bar_of_the_first_answer(series: str) -> None:
     host = LiveBook(book_with(series, instruments=(BTC, ETH)), minute=2)
     needed = host.bars_needed
-    warm_at = host.processed().warm_at
+    warm_at = host.progress_report().warm_at
     for n in range(needed):
-        assert (host.bars_needed, host.processed().warm_at) == (needed - n, warm_at)
+        assert (host.bars_needed, host.progress_report().warm_at) == (needed - n, warm_at)
         wanted = all_of(PositionWanted, host.send(bar(3 + n, 100.0 + n), bar(3 + n, 50.0, key=ETH)))
         assert bool(wanted) == (n == needed - 1)
     assert (host.bars_needed, host.now) == (0, warm_at)

@@ -14,7 +14,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 def ask(desk: Desk, draft: QuestionAsked) -> None:
     """Send a question to the models that it names. If it names none, ask the cheap screening model, or else all."""
     # An outage may have begun while the question waited for a document search.
-    if _is_skipped_in_backlog(desk, draft):
+    if _is_skipped_in_backlog(draft, desk.now, desk.breakers.catching_up_until):
         return
 
     screening_model = desk.book.analysts.screen
@@ -54,7 +54,7 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
 
     # An outage may have begun since the screening model was asked. The question is then not sent, but its vote is still
     # opened, and ends without answers.
-    if _is_skipped_in_backlog(desk, draft):
+    if _is_skipped_in_backlog(draft, desk.now, desk.breakers.catching_up_until):
         tally.expect_votes(desk, draft)
         return question
 
@@ -69,9 +69,9 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
     return asked
 
 
-def _is_skipped_in_backlog(desk: Desk, draft: QuestionAsked) -> bool:
+def _is_skipped_in_backlog(draft: QuestionAsked, now: int, catching_up_until: int) -> bool:
     """Return whether a question is not sent because the book is catching up after an outage.
 
     A vote would then cost money, and open no position. A person's request is still answered.
     """
-    return desk.now < desk.breakers.catching_up_until and draft.trigger != "request"
+    return now < catching_up_until and draft.trigger != "request"

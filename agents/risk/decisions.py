@@ -223,7 +223,7 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, d
     """Ask for a decision at the first time, price or bar at which the reason for a rejection may have passed."""
     retry_when = proposed_again(rejection.reason)
     if retry_when is When.EXIT:  # it waits for other positions to close, but not for ever
-        agenda.set_timer(desk, exit_wait_ends_at(desk, instrument, deferral.awaits_exits_since), instrument)
+        agenda.set_timer(desk, exit_wait_ends_at(instrument, deferral.awaits_exits_since, desk.bar_s), instrument)
     elif rejection.reason == "stale price":
         instrument.watch_next_price()
     elif rejection.limit == "hours" and instrument.entry_hours:
@@ -274,9 +274,9 @@ def log_rejection(
     )
 
 
-def exit_wait_ends_at(desk: Desk, instrument: InstrumentState, waiting_since: int) -> int:
+def exit_wait_ends_at(instrument: InstrumentState, waiting_since: int, bar_s: int) -> int:
     """Return when an entry stops waiting for other positions to close, and is cut to what the risk limits allow."""
-    return instrument.clock.after(waiting_since, EXIT_BARS * desk.bar_s * NS_PER_S)
+    return instrument.clock.after(waiting_since, EXIT_BARS * bar_s * NS_PER_S)
 
 
 def awaits_exits(desk: Desk) -> bool:

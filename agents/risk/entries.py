@@ -212,7 +212,7 @@ def _size_unless_waiting(
         # Only orders from before the wait began count. A portfolio that rebalances with each bar always has new exits,
         # and its entries would wait for ever.
         has_earlier_reduction = min(placed_times) <= waiting_since
-        if has_earlier_reduction and desk.now < decisions.exit_wait_ends_at(desk, instrument, waiting_since):
+        if has_earlier_reduction and desk.now < decisions.exit_wait_ends_at(instrument, waiting_since, desk.bar_s):
             return Rejection(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # The limits on counts are checked only now, because each approval in this batch counts towards them.

@@ -1,6 +1,6 @@
 """Describes what new settings would do to a running book, before they are sent."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving_changes
@@ -9,68 +9,84 @@ from quorum.agents.settings import strategy_settings, with_new_settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.host import CodeHost
-from quorum.strategies.host.strategy import rebalances
+from quorum.strategies.host.strategy import StrategyHost, rebalances
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.changes import present_state
 from quorum.streams.workers.sequencer.registry import Registry
 
-MAX_SHOWN = 80
-"""Maximum length of a displayed setting, in characters."""
-LIMITS = ("risk", "breakers", "rag", "accounts")
-"""Sections whose change needs a reason."""
+MAX_SETTING_CHARS = 80
+"""The maximum length of a displayed setting."""
+LIMIT_SECTIONS = ("risk", "breakers", "rag", "accounts")
+"""The sections of the settings for whose change an operator must give a reason."""
 
 
 def changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
-    """Yield the book's name and the path of each limit that differs from the running book's."""
-    running = {book.name: book for book in registry.books}
+    """Yield "BOOK: PATH" for each limit in `books` that differs from the running book's. A new book has none."""
+    running_by_name = {book.name: book for book in registry.books}
     for book in books:
-        for path, _, _ in differences(running.get(book.name, book), book):
-            if path.partition(".")[0] in LIMITS:
+        running_book = running_by_name.get(book.name, book)
+        for path, _, _ in differences(running_book, book):
+            section, _, _ = path.partition(".")
+            if section in LIMIT_SECTIONS:
                 yield f"{book.name}: {path}"
 
 
 def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
-    found = list(differences(before, after))
-    if not found:
+    changed_settings = list(differences(before, after))
+    if not changed_settings:
         return
-    for path, old, new in found:
-        yield f"  {path}: {_shown(old)} -> {_shown(new)}"
+    for path, old_value, new_value in changed_settings:
+        yield f"  {path}: {_format_setting(old_value)} -> {_format_setting(new_value)}"
     if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
         yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
+
+    # The other effects depend on the book's positions and orders, so its desk is rebuilt from the log.
     try:
-        host = present_state(event_log, before.name)
+        runner = present_state(event_log, before.name)
     except BookError as error:
         yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
         return
-    desk = host.running.desk
-    if desk is None:
+    desk = runner.running.desk
+    if desk is None:  # the book has not started yet
         return
-    held = {name: what for name, what in outstanding_by_instrument(desk).items() if what != Outstanding()}
-    refusal = change_refusal(before, after, held, withdrawable_cash(desk))
+
+    # The desk makes the same check when the change arrives. Here the operator learns of a refusal before sending it.
+    exposures = {name: exposure for name, exposure in outstanding_by_instrument(desk).items() if not exposure.is_empty}
+    refusal = change_refusal(before, after, exposures, withdrawable_cash(desk))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
-    yield from _commanded_limits(desk, after)
-    kept_flat = {each.id: each.kept_flat for each in after.instruments}
-    long_only = {each.id for each in after.instruments if not each.shortable}
-    for name, what in held.items():
-        why = kept_flat[name] or ("it is not shortable" if what.quantity < 0 and name in long_only else "")
-        yield f"  closes {what} in {name}, because {why}" if why else f"  keeps {what} in {name}"
+
+    yield from _effects_on_commanded_limits(desk, after)
+    yield from _effects_on_positions(exposures, after)
     if after.cash != before.cash:
-        way = "in" if after.cash > before.cash else "out"
-        yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"
+        direction = "in" if after.cash > before.cash else "out"
+        yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {direction}"
     yield "  entry orders that are still working are canceled and decided again under the new settings"
     yield from rule_effects(desk, after)
 
 
-def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
-    """Yield what becomes of each limit that a command has set."""
-    kept = surviving_changes(desk.book.risk, after.risk, desk.changed_limits)
-    for name, value in desk.changed_limits.items():
-        fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
-        yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
+def _effects_on_commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
+    """Yield a line for each risk limit that an operator has set by command: whether the settings `after` replace it."""
+    surviving_limits = surviving_changes(desk.book.risk, after.risk, desk.changed_limits)
+    for limit, value in desk.changed_limits.items():
+        effect = "stays so" if limit in surviving_limits else f"becomes {_format_setting(getattr(after.risk, limit))}"
+        yield f"  risk.{limit} is {value:g} now, by `quorum control limits`, and {effect}"
+
+
+def _effects_on_positions(exposures: Mapping[str, Outstanding], after: Book) -> Iterator[str]:
+    """Yield a line for each instrument with a position or orders: whether the settings `after` keep or close them."""
+    instrument_by_id = {instrument.id: instrument for instrument in after.instruments}
+    for name, exposure in exposures.items():
+        instrument = instrument_by_id[name]
+        if reason := instrument.kept_flat:
+            yield f"  closes {exposure} in {name}, because {reason}"
+        elif exposure.quantity < 0 and not instrument.shortable:
+            yield f"  closes {exposure} in {name}, because it is not shortable"
+        else:
+            yield f"  keeps {exposure} in {name}"
 
 
 def rule_effects(desk: Desk, after: Book) -> list[str]:
@@ -78,52 +94,82 @@ def rule_effects(desk: Desk, after: Book) -> list[str]:
 
     This runs the new strategy file, and the old one if it is trusted, in a child process.
     """
-    saved = desk.book, desk.began_at, desk.snapshot()
-    return run_isolated([after, desk.book], list[str], _effects_on_saved_desk, *saved, after)
+    saved_desk = desk.book, desk.began_at, desk.snapshot()
+    return run_isolated([after, desk.book], list[str], _effects_on_saved_desk, *saved_desk, after)
 
 
 def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: Book) -> list[str]:
+    """Restore a desk from its snapshot, and return the lines of `rule_effects`. This runs the user's code."""
     desk = Desk(before, began_at)
     desk.restore(snapshot)
-    return list(_rule_effects(desk, after))
 
-
-def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
-    before = desk.book
-    new = CodeHost(with_new_settings(desk, after), live(after.code))
+    new_runner = CodeHost(with_new_settings(desk, after), live(after.code))
     try:
-        old = CodeHost(desk, live(after.code)).strategy
-    except BookError:
-        old = None
-    is_replaced = strategy_settings(before) != strategy_settings(after)
-    if after.has_portfolio:
-        if is_replaced or (new.strategy and rebalances(before, after)):
-            when = "vote" if after.votes_on_weights else "bar"
-            yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
-    elif is_replaced:
-        if new.strategy is None or (before.strategy.is_hosted and old is None):
-            yield "  the new rule takes over open positions; they keep their stops and take-profits"
-        elif old and old.definition.name == new.strategy.definition.name:
-            yield (
-                "  the new rule continues from the position that the old one wanted; its next answer may move stops"
-                " and targets, and one that the price has passed closes the position at once"
-            )
-        else:
-            yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
-    warm = set(old.inputs.graph.keys if old and before.features.bar_s == after.features.bar_s else ())
-    stays_warm = new.strategy is None or warm.issuperset(new.strategy.inputs.graph.keys)
-    cold = (bars for name, bars in new.bars_needed().items() if not (stays_warm and name in desk.instruments))
-    if needed := max(cold, default=0):
-        yield (
-            f"  the rule may need about {needed:,} more bars, and gives no signal to enter or exit where they are"
+        old_strategy = CodeHost(desk, live(after.code)).strategy
+    except BookError:  # for example, its file is not trusted on this machine
+        old_strategy = None
+
+    lines = list(_takeover_effects(desk.book, after, old_strategy, new_runner.strategy))
+
+    missing_bars = _bars_to_warm_up(desk, after, old_strategy, new_runner)
+    if missing_bars > 0:
+        lines.append(
+            f"  the rule may need about {missing_bars:,} more bars, and gives no signal to enter or exit where they are"
             " missing; `quorum live --warm-up` skips the wait"
         )
     if "rule" in desk.breakers.restrictions:
-        yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
+        lines.append(f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`")
+    return lines
 
 
-def _shown(value: object) -> str:
+def _takeover_effects(
+    before: Book, after: Book, old_strategy: StrategyHost | None, new_strategy: StrategyHost | None
+) -> Iterator[str]:
+    """Yield a line about what a changed rule or portfolio does with the open positions.
+
+    A strategy is None if the book has no Python strategy or, for the old one, if it could not be loaded.
+    """
+    is_rule_changed = strategy_settings(before) != strategy_settings(after)
+    if after.has_portfolio:
+        if is_rule_changed or (new_strategy and rebalances(before, after)):
+            trigger = "vote" if after.votes_on_weights else "bar"
+            yield f"  the portfolio rebalances with the next {trigger}, and closes positions that it does not want"
+        return
+    if not is_rule_changed:
+        return
+
+    is_old_strategy_unknown = before.strategy.is_hosted and old_strategy is None
+    if new_strategy is None or is_old_strategy_unknown:
+        yield "  the new rule takes over open positions; they keep their stops and take-profits"
+    elif old_strategy and old_strategy.definition.name == new_strategy.definition.name:
+        yield (
+            "  the new rule continues from the position that the old one wanted; its next answer may move stops"
+            " and targets, and one that the price has passed closes the position at once"
+        )
+    else:
+        yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
+
+
+def _bars_to_warm_up(desk: Desk, after: Book, old_strategy: StrategyHost | None, new_runner: CodeHost) -> int:
+    """Return about how many bars must close after a change until the new rule's indicators all have values."""
+    # An indicator keeps its state if the old strategy has it too, and the length of a bar stays the same.
+    warm_indicators = set()
+    if old_strategy and desk.book.features.bar_s == after.features.bar_s:
+        warm_indicators = set(old_strategy.inputs.graph.keys)
+    new_strategy = new_runner.strategy
+    are_all_warm = new_strategy is None or warm_indicators.issuperset(new_strategy.inputs.graph.keys)
+
+    # An instrument that joins the book has no history in any case.
+    missing_bars = 0
+    for instrument, bar_count in new_runner.bars_needed().items():
+        if not are_all_warm or instrument not in desk.instruments:
+            missing_bars = max(missing_bars, bar_count)
+    return missing_bars
+
+
+def _format_setting(value: object) -> str:
+    """Return the value of a setting as one short line."""
     if value is None:
         return "(none)"
     text = ", ".join(f"{name} {item}" for name, item in value.items()) if isinstance(value, dict) else str(value)
-    return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}…"
+    return text if len(text) <= MAX_SETTING_CHARS else f"{text[:MAX_SETTING_CHARS]}…"

@@ -26,24 +26,28 @@ from quorum.user_code.trust import may_run_live
 
 def present_state(event_log: EventLog, name: str) -> BookRunner:
     """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing."""
-    host = BookRunner(name)
-    for entries in event_log.journal(name, host):
-        host.feed(entries)
-    return host
+    runner = BookRunner(name)
+    for records in event_log.journal(name, runner):
+        runner.feed(records)
+    return runner
 
 
 def code_run_by(event_log: EventLog, name: str) -> list[Code]:
     """Return every Python file in the settings that a book has had, oldest first."""
-    books = (book_of(each.settings) for each in event_log.events(BOOKS, name) if isinstance(each, BookChanged))
-    return list(dict.fromkeys(code for book in books for code in book.code))
+    changes = (event for event in event_log.events(BOOKS, name) if isinstance(event, BookChanged))
+    code_files = (code for change in changes for code in book_of(change.settings).code)
+    return list(dict.fromkeys(code_files))
 
 
 class Start(NamedTuple):
-    """The settings with which a book starts or continues (`book`), with those of its file and those now running."""
+    """How a book starts or continues when its process starts."""
 
     book: Book
+    """The settings to use from now on."""
     file: Book
+    """The settings in the book's file."""
     running: Book | None = None
+    """The settings in the log, which commands may have changed; None for a new book."""
     is_edited: bool = True
     """Whether the file is new, or differs from that of the last start."""
     is_recovered: bool = False
@@ -61,12 +65,19 @@ class Start(NamedTuple):
         request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
         if self.running is None:
             return [replace(request, own_executor=self.own_executor and not self.book.accounts)]
-        if self.book == self.running and self.book.operators and request.operator not in self.book.operators:
+
+        # A request that changes no setting, from somebody who may not send one, would only raise a critical alert.
+        is_unauthorized = bool(self.book.operators) and request.operator not in self.book.operators
+        if self.book == self.running and is_unauthorized:
             if self.is_recovered:
                 raise BookError(f"{self.book.name} needs one of its operators: {LOST_SETTINGS}")
-            return []  # it would only raise a critical alert
-        file = zlib.compress(_settings_text(self.file).encode())
-        return [replace(request, file=file, replaces_sha256=settings_sha256(settings_of(self.running)))]
+            return []
+
+        # The file is recorded so that the next start can tell what was edited since. The digest names the settings on
+        # which the edits build, so that they do not overwrite a change made meanwhile.
+        compressed_file = zlib.compress(_settings_text(self.file).encode())
+        running_sha256 = settings_sha256(settings_of(self.running))
+        return [replace(request, file=compressed_file, replaces_sha256=running_sha256)]
 
 
 def start_of(registry: Registry, file: Book) -> Start:
@@ -76,29 +87,54 @@ def start_of(registry: Registry, file: Book) -> Start:
     the last start. Raises BookError if those edits contradict the other settings, or if the current settings are
     unreadable or have code that is not trusted.
     """
-    if why := registry.unreadable.get(file.name):
-        raise BookError(f"{file.name} cannot continue: {why}; close it with the version that started it, and rename it")
+    if problem := registry.unreadable.get(file.name):
+        raise BookError(
+            f"{file.name} cannot continue: {problem}; close it with the version that started it, and rename it"
+        )
+
     running = next((book for book in registry.books if book.name == file.name), None)
     if running is None:
         return Start(file, file)
-    if (old := registry.files[file.name]) == file:
+    previous_file = registry.files[file.name]
+    if previous_file == file:
         return Start(running, file, running, is_edited=False)
-    book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in (running, old, file)))))
+
+    # Only the file's edits are applied, so that a restart does not undo what operators have changed by command.
+    merged_settings = _merge_setting(
+        running=json.loads(settings_of(running)),
+        old_file=json.loads(settings_of(previous_file)),
+        new_file=json.loads(settings_of(file)),
+    )
+    book = book_of(json.dumps(merged_settings))
     check_book(book, running)
+
+    # Code that the user's file does not name comes from the log, and may run here only if it is trusted.
     for code in book.code:
         if code not in file.code and not may_run_live(code):
             raise BookError(f"{book.name} runs {code}, which is not trusted here; use `quorum books apply`")
     return Start(running if book == running else book, file, running)
 
 
-def _merged(running: object, old: object, new: object) -> object:
-    """Merge three versions of a setting. `...` is a missing one. Lists and Python files change as a whole."""
-    if old == new:
+def _merge_setting(running: object, old_file: object, new_file: object) -> object:
+    """Return a running setting with the edits from `old_file` to `new_file` applied, as in a three-way merge.
+
+    The values are parsed JSON, and `...` stands for a missing one.
+    """
+    if old_file == new_file:
         return running
-    if not (isinstance(running, dict) and isinstance(old, dict) and isinstance(new, dict)) or "sha256" in new:
-        return new
-    merged = {key: _merged(*(each.get(key, ...) for each in (running, old, new))) for key in new | running}
-    return {key: value for key, value in merged.items() if value is not ...}
+
+    # Only sections are merged key by key. A list changes as a whole, and so does a Python file, known by its digest.
+    if not (isinstance(running, dict) and isinstance(old_file, dict) and isinstance(new_file, dict)):
+        return new_file
+    if "sha256" in new_file:
+        return new_file
+
+    merged = {}
+    for key in new_file | running:
+        value = _merge_setting(running.get(key, ...), old_file.get(key, ...), new_file.get(key, ...))
+        if value is not ...:
+            merged[key] = value
+    return merged
 
 
 def change_request(book: Book, operator: str, reason: str = "") -> BookChangeRequested:
@@ -107,10 +143,12 @@ def change_request(book: Book, operator: str, reason: str = "") -> BookChangeReq
 
 
 def _settings_text(book: Book) -> str:
+    """Return a book's settings as JSON. Raises BookError if they do not fit into one Kafka message."""
     settings = settings_of(book)
-    if (size := len(settings.encode())) > MAX_SETTINGS_CHARS:
+    size_bytes = len(settings.encode())
+    if size_bytes > MAX_SETTINGS_CHARS:
         raise BookError(
-            f"{book.name} cannot run live: its settings have {size:,} bytes, and a Kafka message has room"
+            f"{book.name} cannot run live: its settings have {size_bytes:,} bytes, and a Kafka message has room"
             f" for {MAX_SETTINGS_CHARS:,}; split its {len(book.instruments):,} instruments over several books"
         )
     return settings

@@ -16,7 +16,7 @@ from quorum.streams.event_log import EventLog
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-OTHERS_MAY_READ = 0o077
+GROUP_AND_OTHER_PERMISSIONS = 0o077
 
 
 def key_file(operator: str) -> Path:
@@ -32,9 +32,12 @@ def signed[C: Command](command: C, event_log: EventLog) -> C:
     path = key_file(command.operator)
     if not path.exists():
         return command
-    key = _private_key(path)
+    key = _read_private_key(path)
+
+    # The signature covers the deployment's name, so that the command cannot be replayed on another one.
     command = replace(command, deployment=event_log.deployment())
-    return replace(command, signature=b64encode(key.sign(signed_part(command))).decode())
+    signature = key.sign(signed_part(command))
+    return replace(command, signature=b64encode(signature).decode())
 
 
 def public_key(operator: str) -> str:
@@ -51,25 +54,28 @@ def public_key(operator: str) -> str:
     if not path.exists():
         key = Ed25519PrivateKey.generate()
         _write_secret(path, key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
-    return _private_key(path).public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+
+    public = _read_private_key(path).public_key()
+    return public.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
 
 
 def _write_secret(path: Path, data: bytes) -> None:
     """Write a file atomically, readable only by its owner. Raises QuorumError if that fails."""
     with FileAccess(path, "written", QuorumError):
         path.parent.mkdir(parents=True, exist_ok=True)
-        with atomic_write(path) as part:
-            part.touch(0o600)
-            part.write_bytes(data)
+        with atomic_write(path) as temporary_path:
+            temporary_path.touch(0o600)  # before the secret is in it
+            temporary_path.write_bytes(data)
 
 
-def _private_key(path: Path) -> Ed25519PrivateKey:
+def _read_private_key(path: Path) -> Ed25519PrivateKey:
+    """Read an operator's key. Raises QuorumError if it is unreadable, of the wrong kind, or open to other users."""
     from cryptography.exceptions import UnsupportedAlgorithm  # noqa: PLC0415
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey  # noqa: PLC0415
     from cryptography.hazmat.primitives.serialization import load_ssh_private_key  # noqa: PLC0415
 
     try:
-        if path.stat().st_mode & OTHERS_MAY_READ:
+        if path.stat().st_mode & GROUP_AND_OTHER_PERMISSIONS:
             raise QuorumError(f"{path}: others on this machine can read this key; run `chmod 600 {path}`")
         key = load_ssh_private_key(path.read_bytes(), password=None)
     except OSError as error:

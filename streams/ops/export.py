@@ -1,8 +1,8 @@
 """Exports a book's log from its topics into a run folder, where an audit can verify it.
 
 The journal is on its topic once, in order. Derived events may be repeated, because a desk that was killed sends its
-last ones again with the same ids: the first of each entry and id counts. The id alone is not enough, because a tweet
-and a news item may have the same id, and then so do the events derived from them.
+last ones again with the same ids: the first of each journal record and id counts. The id alone is not enough, because a
+tweet and a news item may have the same id, and then so do the events derived from them.
 """
 
 import sqlite3
@@ -48,25 +48,31 @@ def export(
     last: int = 0,
     has_all_inputs: bool = False,
 ) -> Exported:
-    """Write `book.json` and `log/` up to the entry `last`, or with all that a book's desk has processed so far.
+    """Export the log of the book `name` into the folder `out`, as `book.json` and `log/`.
 
-    The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
-    `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Inputs
-    that the journal lacks are noted for the audit, unless the caller knows that it `has_all_inputs`. Raises LogError if
-    the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
+    The export ends at the journal record `last`, or by default at the last one that the desk has processed. The
+    settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without `market_data`,
+    the journal has no market events, as after a local replay, where the archive contains them. Inputs that the journal
+    lacks are recorded for the audit, unless the caller knows that it `has_all_inputs`.
+
+    Raises LogError if the desk has processed nothing yet, and DivergedError if the journal is lost or has a gap.
     """
-    exported, logged = copy_log(event_log, name, out, last or _processed(event_log, name), market_data=market_data)
-    if not exported.journal_entries:
+    last_seq = last or _last_processed_seq(event_log, name)
+    exported, logged_settings = copy_log(event_log, name, out, last_seq, market_data=market_data)
+    if exported.journal_entries == 0:
         raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook.md#lost-topic")
-    if (book := logged or book) is None:
+
+    settings = logged_settings or book
+    if settings is None:
         raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
-    (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
+    (out / "book.json").write_bytes(msgspec.json.format(encode(settings), indent=2) + b"\n")
+
     if market_data and not has_all_inputs:  # a rehearsal is audited against its archive instead
-        _unjournaled(event_log, name, out).write(out)
+        _find_unjournaled_inputs(event_log, name, out).write(out)
     return exported
 
 
-def _unjournaled(event_log: BookLog, name: str, out: Path) -> Unjournaled:
+def _find_unjournaled_inputs(event_log: BookLog, name: str, out: Path) -> Unjournaled:
     """Return the inputs that the journal lacks. A lost or blocked input topic must not prevent an export."""
     try:
         return check_inputs(event_log, name, out)
@@ -75,61 +81,70 @@ def _unjournaled(event_log: BookLog, name: str, out: Path) -> Unjournaled:
 
 
 def copy_log(
-    event_log: BookLog, name: str, out: Path, last: int, *, market_data: bool = True
+    event_log: BookLog, name: str, out: Path, last_seq: int, *, market_data: bool = True
 ) -> tuple[Exported, Book | None]:
-    """Write `log/` with what the topics have up to the entry `last`, even if some of them are empty.
+    """Copy a book's journal and derived events up to the record `last_seq` to `out/log/`, even if topics are empty.
 
     Returns a summary, and the book's newest settings if the log has any. Raises DivergedError if the journal has a gap.
     """
-    entries = chain.from_iterable(event_log.journal(name))
-    log = FileLog(out)
-    book = None
-    seq = derived = duplicates = 0
+    journal = chain.from_iterable(event_log.journal(name))
+    file_log = FileLog(out)
+    newest_settings = None
+    copied_seq = 0
+    derived_count = 0
+    duplicate_count = 0
     try:
-        for entry in takewhile(lambda each: each.seq <= last, entries):
-            if entry.seq != seq + 1:
+        for record in takewhile(lambda record: record.seq <= last_seq, journal):
+            if record.seq != copied_seq + 1:
                 raise DivergedError(
-                    f"{event_log.where}: journal records of {name} are missing between {seq} and {entry.seq}"
+                    f"{event_log.where}: journal records of {name} are missing between {copied_seq} and {record.seq}"
                 )
-            seq = entry.seq
-            if market_data or type(entry) not in MARKET_EVENTS:
-                log.journal(entry)
+            copied_seq = record.seq
+            if market_data or type(record) not in MARKET_EVENTS:
+                file_log.journal(record)
+
+        # A desk that was killed sends its last events again, and the audit expects each only once.
         for topic in DERIVED_TOPICS:
-            events = (each for each in event_log.events(topic, name) if each.seq <= last)
-            for event, is_repeat in _with_repeats(events):
-                if is_repeat:
-                    duplicates += 1
+            events = (event for event in event_log.events(topic, name) if event.seq <= last_seq)
+            for event, is_duplicate in _flag_duplicates(events):
+                if is_duplicate:
+                    duplicate_count += 1
                     continue
-                log.derived(event)
-                derived += 1
+                file_log.derived(event)
+                derived_count += 1
                 if isinstance(event, BookChanged):
-                    book = book_of(event.settings)
-        digest = log.close()
+                    newest_settings = book_of(event.settings)
+        log_sha256 = file_log.close()
     finally:
-        log.close_files()
-    return Exported(seq, derived, duplicates, digest), book
+        file_log.close_files()
+    return Exported(copied_seq, derived_count, duplicate_count, log_sha256), newest_settings
 
 
-def _with_repeats(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:
-    """Yield each event, and whether it came before. SQLite moves a long history from memory to a temporary file.
-
-    A decision that comes again with other values is no repeat. Consumers have seen it, so the audit must see it too.
-    """
-    with closing(sqlite3.connect("")) as seen:
-        seen.execute("CREATE TABLE events (seq, id, content, PRIMARY KEY (seq, id, content)) WITHOUT ROWID")
+def _flag_duplicates(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:
+    """Yield each event, and whether it repeats an earlier one."""
+    # SQLite serves as a set that moves from memory to a temporary file when the history is long.
+    with closing(sqlite3.connect("")) as database:
+        database.execute("CREATE TABLE events (seq, id, content, PRIMARY KEY (seq, id, content)) WITHOUT ROWID")
         for event in events:
-            content = sha256(encode(event)).digest() if event.seq else b""
-            if isinstance(event, SoftwareChanged | ProcessingFailed):  # they depend on the worker that reports them
-                content = str(event.seq and event.observed_at).encode()
-            identity = event.seq, event.id, content
-            yield event, not seen.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", identity).rowcount
+            # A decision that comes again with other values is no duplicate. Consumers have seen it, so the audit must
+            # see it too. Events that follow from no journal record, with `seq` 0, are compared by their id alone.
+            is_from_journal = event.seq != 0
+            if isinstance(event, SoftwareChanged | ProcessingFailed):  # their content depends on the reporting worker
+                content = str(event.observed_at if is_from_journal else 0).encode()
+            else:
+                content = sha256(encode(event)).digest() if is_from_journal else b""
+
+            insertion = database.execute(
+                "INSERT OR IGNORE INTO events VALUES (?, ?, ?)", (event.seq, event.id, content)
+            )
+            yield event, insertion.rowcount == 0
 
 
-def _processed(event_log: BookLog, name: str) -> int:
-    """Return the last entry that the book's desk has processed. A restarted desk may report older ones again."""
-    seqs = [each.seq for each in event_log.events(PROGRESS, name) if each.key == name]
-    if seqs:
-        return max(seqs)
-    raise LogError(
-        f"book {name}: no desk in {event_log.where} has processed it yet; `quorum status` shows the running books"
-    )
+def _last_processed_seq(event_log: BookLog, name: str) -> int:
+    """Return the last journal record that a book's desk has processed. Raises LogError if there is none."""
+    reported_seqs = [report.seq for report in event_log.events(PROGRESS, name) if report.key == name]
+    if not reported_seqs:
+        raise LogError(
+            f"book {name}: no desk in {event_log.where} has processed it yet; `quorum status` shows the running books"
+        )
+    return max(reported_seqs)  # a restarted desk may report older records again

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorum.connectors.feeds.exchange import FetchedPast
 
 MAX_FETCHED_BARS = 100_000
-"""Most bars that are fetched of one instrument. A rule that needs more goes on warming up on live bars."""
+"""The most bars fetched per instrument. A rule that needs more goes on warming up on live bars."""
 log = getLogger("quorum.history")
 
 
@@ -37,8 +37,8 @@ def check_feeds(book: Book, feeds: Mapping[str, Kind]) -> None:
     """
     for name, settings in feeds.items():
         try:
-            _fetch(book, {name: settings}, 0, 0)
-        except DeniedError:
+            _check_and_fetch(book, {name: settings}, now=0, bar_count=0)
+        except DeniedError:  # unlike an outage, this does not end by itself
             raise
         except UnreachableError as error:
             log.warning("%s; the book starts, and keeps trying", error)
@@ -55,40 +55,51 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     """
     history = LiveHistory(book)
     instruments = tuple(instrument.id for instrument in book.instruments)
-    pasts = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
-    bars = [bar for each in pasts.values() for bar in each.bars]
-    actions = [action for each in pasts.values() for action in each.actions or ()]
-    if actions:  # they take their places among the bars by the time of observation
+    fetched = _check_and_fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
+    bars = [bar for past in fetched.values() for bar in past.bars]
+    corporate_actions = [action for past in fetched.values() for action in past.actions or ()]
+
+    # Corporate actions are ordered among the bars by the time of observation, so a bar counts as observed at its time.
+    if corporate_actions:
         bars = [replace(bar, observed_at=bar.occurred_at) for bar in bars]
     frames = [Frame.of_events(sorted(bars, key=attrgetter("occurred_at")), instruments)]
-    found = bar_tables(frames, book, book.features.bar_s)
+    tables = bar_tables(frames, book, book.features.bar_s)
     try:
-        events = history.events(found, lambda: frames, now, operator, actions)
+        events = history.events(tables, lambda: frames, now, operator, corporate_actions)
     except ValueError as error:
         raise FeedError(f"an indicator of {book.name} fails on the venue's history: {error}") from None
-    return [replace(each, adjusted_until=now) if pasts[each.instrument].actions is None else each for each in events]
+
+    # If the corporate actions are unknown, the venue has adjusted its bars itself, for all of them up to now.
+    return [
+        replace(event, adjusted_until=now) if fetched[event.instrument].actions is None else event for event in events
+    ]
 
 
 def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:
     """Return where each stream's warm-up history ends: the `since` from which feeds continue without a gap."""
     ends: dict[Stream, Newest] = {}
-    for each in histories:
-        ends[BarClosed, each.instrument] = Newest(end_of(each), each.id, each.bars[-1].close)
-        if each.adjusted_until > end_of(each):
-            ends[CorporateActionTaken, each.instrument] = Newest(each.adjusted_until, each.id)
+    for history in histories:
+        bars_end_at = end_of(history)
+        ends[BarClosed, history.instrument] = Newest(bars_end_at, history.id, history.bars[-1].close)
+
+        # A split for which the bars are already adjusted must not be applied again.
+        if history.adjusted_until > bars_end_at:
+            ends[CorporateActionTaken, history.instrument] = Newest(history.adjusted_until, history.id)
     return ends
 
 
-def _fetch(book: Book, feeds: Mapping[str, Kind], now: int, count: int) -> dict[str, FetchedPast]:
-    """Check each exchange feed, and return up to `count` bars of each instrument from the first feed that has any."""
-    pasts: dict[str, FetchedPast] = {}
+def _check_and_fetch(book: Book, feeds: Mapping[str, Kind], now: int, bar_count: int) -> dict[str, FetchedPast]:
+    """Check each exchange feed, and return up to `bar_count` bars per instrument from the first feed that has any."""
+    past_by_instrument: dict[str, FetchedPast] = {}
     for name, settings in feeds.items():
-        if isinstance(settings, ExchangeFeed):
-            from quorum.connectors.feeds.exchange import CcxtFeed  # noqa: PLC0415 - other feeds need no ccxt
+        if not isinstance(settings, ExchangeFeed):
+            continue
+        from quorum.connectors.feeds.exchange import CcxtFeed  # noqa: PLC0415 - other feeds need no ccxt
 
-            wanted = [instrument for instrument in book.instruments if instrument.id not in pasts]
-            found, warnings = asyncio.run(CcxtFeed(name, settings).prepare(wanted, book.features.bar_s, now, count))
-            pasts |= found
-            for warning in warnings:
-                log.warning(warning)
-    return pasts
+        without_bars = [instrument for instrument in book.instruments if instrument.id not in past_by_instrument]
+        feed = CcxtFeed(name, settings)
+        fetched, warnings = asyncio.run(feed.prepare(without_bars, book.features.bar_s, now, bar_count))
+        past_by_instrument |= fetched
+        for warning in warnings:
+            log.warning(warning)
+    return past_by_instrument

@@ -11,6 +11,7 @@ from contextlib import closing
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -34,25 +35,42 @@ from quorum.streams.workers.sequencer.deletions import deletion_alert
 from quorum.streams.workers.sequencer.intake import ADDRESSED, Intake, head_of
 
 MAX_LAG_NS = MAX_LAG_MIN * NS_PER_MIN
-LETTERS_KEPT_NS = next(topic.retention_days for topic in TOPICS if topic.name == DEAD_LETTERS) * NS_PER_DAY
-MAX_NAMED = 3
+DEAD_LETTER_RETENTION_NS = next(topic.retention_days for topic in TOPICS if topic.name == DEAD_LETTERS) * NS_PER_DAY
+MAX_NAMED_RECORDS = 3
 """Number of records that a message names."""
+type _PartitionId = tuple[str, int]
+
+
+class _JournaledInput(NamedTuple):
+    """Where an input is in the journal, and where on its own topic."""
+
+    seq: int = 0
+    offset: int = 0
+
+
+class _AbsentInput(NamedTuple):
+    """An input that is on its topic, but not in the journal."""
+
+    record: RawRecord
+    event: Event
+    is_invalid: bool
+    """Whether a sequencer must have refused it."""
 
 
 def check_inputs(log: BookLog, book: str, run_dir: Path) -> Unjournaled:
     """Compare the inputs on a book's topics with its whole journal, and return what that lacks.
 
-    `run_dir` has the book's exported settings and alerts. The log may grow meanwhile, so its parts are read in the
+    `run_dir` has the book's exported settings and alerts. The log may grow meanwhile, so it is read in the
     order that is safe: how far the sequencer has come, then the journal, the dead letters and the inputs.
     """
-    read = log.inputs_read(book)
-    entries = chain.from_iterable(log.journal(book))
+    next_offsets = log.inputs_read(book)
+    records = chain.from_iterable(log.journal(book))
     with closing(sqlite3.connect("")) as database:
-        check = _Check(book, _Journal(database, entries), log.events(DEAD_LETTERS, ""), RunDir(run_dir))
+        check = _InputCheck(book, _JournalIndex(database, records), log.events(DEAD_LETTERS, ""), RunDir(run_dir))
         for record in log.inputs():
             if head_of(record.value).named_book == book:
                 check.add(record)
-        return check.result(read)
+        return check.result(next_offsets)
 
 
 def as_sent(event: Event) -> bytes:
@@ -60,129 +78,166 @@ def as_sent(event: Event) -> bytes:
     return sha256(encode(replace(event, book="", seq=0, occurred_at=0, observed_at=0))).digest()
 
 
-class _Journal:
+class _JournalIndex:
     """An index of the inputs in a journal. SQLite moves a long history from memory to a temporary file."""
 
-    def __init__(self, database: sqlite3.Connection, entries: Iterable[Event]) -> None:
+    def __init__(self, database: sqlite3.Connection, records: Iterable[Event]) -> None:
+        """Read a whole journal, and index the inputs that were addressed to its book in the empty `database`."""
         self._database = database
-        self.began_at = 0
+        self.first_tick_at = 0
         """When a sequencer first advanced the book's clock, in ns. By then it was reading all of its inputs."""
-        self.ends_at = 0
+        self.last_record_at = 0
         self.deployment = ""
         """The cluster and namespace for which the book's commands were signed."""
 
         database.execute("CREATE TABLE inputs (id, content, seq, PRIMARY KEY (id, content)) WITHOUT ROWID")
-        for entry in entries:
-            if TOPIC_OF[type(entry)] in ADDRESSED:
-                row = identity(entry), as_sent(entry), entry.seq
+        for record in records:
+            if TOPIC_OF[type(record)] in ADDRESSED:
+                row = identity(record), as_sent(record), record.seq
                 database.execute("INSERT OR IGNORE INTO inputs VALUES (?, ?, ?)", row)
-            if isinstance(entry, Command) and entry.signature:
-                self.deployment = entry.deployment
-            if type(entry) is ClockTicked and not self.began_at and entry.observed_at > self.ends_at:
-                self.began_at = entry.observed_at
-            self.ends_at = entry.observed_at
+            if isinstance(record, Command) and record.signature:
+                self.deployment = record.deployment
+            advances_clock = type(record) is ClockTicked and record.observed_at > self.last_record_at
+            if advances_clock and self.first_tick_at == 0:
+                self.first_tick_at = record.observed_at
+            self.last_record_at = record.observed_at
 
-    def versions(self, event: Event) -> dict[bytes, int]:
-        """Return the numbers of the entries with an input's id, by the digest of their content."""
+    def seqs_by_digest(self, event: Event) -> dict[bytes, int]:
+        """Return the numbers of the journal records with an input's id, by the digest of their content."""
         return dict(self._database.execute("SELECT content, seq FROM inputs WHERE id = ?", [identity(event)]))
 
 
-class _Check:
-    """Sorts out a book's input records. Those of each partition must come in order."""
+class _InputCheck:
+    """Collects the inputs that a book's journal lacks. The records of each partition must be added in order."""
 
-    def __init__(self, book: str, journal: _Journal, letters: Iterable[Event], run: RunDir) -> None:
+    def __init__(self, book: str, journal: _JournalIndex, dead_letters: Iterable[Event], run: RunDir) -> None:
+        """Prepare the check from the journal's index, the dead letters, and the settings and alerts in `run`."""
         self._book = book
         self._journal = journal
-        self._settings = [(each.observed_at, book_of(each.settings)) for each in run.events(BOOKS, BookChanged)]
-        self._alerts = [each for each in run.events("alerts", AlertRaised) if not each.seq]
+        self._settings_history = [
+            (change.observed_at, book_of(change.settings)) for change in run.events(BOOKS, BookChanged)
+        ]
+        self._worker_alerts = [alert for alert in run.events("alerts", AlertRaised) if alert.seq == 0]
         self._intake = Intake(())
         self._intake.deployment = journal.deployment
-        self._newest: dict[tuple[str, int], tuple[int, int]] = {}
-        """By partition, the entry number and the offset of the newest record that is in the journal."""
-        self._absent: list[tuple[RawRecord, Event, bool]] = []
-        """The records that the journal lacks, each with its event, and whether a sequencer must have refused it."""
+        self._last_journaled: dict[_PartitionId, _JournaledInput] = {}
+        """By partition, its newest record that is in the journal."""
+        self._absent_inputs: list[_AbsentInput] = []
 
-        # An embedded log gives the letters of paper fills no real position. A repeat's letter excuses no original.
-        self._refused: set[str | bytes] = set()
-        for letter in letters:
-            if isinstance(letter, RecordRefused) and letter.position.partition("/")[0] in ADDRESSED:
-                self._refused.add(letter.position)
+        # A refused record is known by its position, and also by its digest, because an embedded log gives the dead
+        # letters of paper fills no real position. A duplicate's digest is left out: it would excuse the original too.
+        self._refused_positions: set[str] = set()
+        self._refused_digests: set[bytes] = set()
+        for letter in dead_letters:
+            if not isinstance(letter, RecordRefused):
+                continue
+            topic, _, _ = letter.position.partition("/")
+            if topic in ADDRESSED:
+                self._refused_positions.add(letter.position)
                 if reason_class(letter.reason) != DUPLICATE:
-                    self._refused.add(sha256(letter.payload).digest())
+                    self._refused_digests.add(sha256(letter.payload).digest())
 
     def add(self, record: RawRecord) -> None:
-        """Keep a record for the result, unless it is in the journal or has a reason not to be."""
+        """Count an input record as absent, unless it is in the journal or has a reason not to be."""
+        payload = record.value or b""
         try:
-            event = decode(record.value or b"")
+            event = decode(payload)
         except RefusedError:
             return
         record.event = event
-        refusal = self._expected_refusal(record, event)
 
-        # A repeat leads back to an older entry, and so says nothing about how far the partition was read.
-        place = record.topic, record.partition
-        if seq := self._journal.versions(event).get(as_sent(event)):
-            if seq > self._newest.get(place, (0, 0))[0]:
-                self._newest[place] = seq, record.offset
+        # Valid records pass through the intake too, so that it recognizes their later duplicates.
+        expected_refusal = self._expected_refusal(record, event)
+
+        partition = record.topic, record.partition
+        seq = self._journal.seqs_by_digest(event).get(as_sent(event))
+        if seq:
+            # A duplicate leads back to an older journal record, and so says nothing about how far the sequencer read.
+            if seq > self._last_journaled.get(partition, _JournaledInput()).seq:
+                self._last_journaled[partition] = _JournaledInput(seq, record.offset)
             return
 
-        has_letter = not self._refused.isdisjoint((record.location, sha256(record.value or b"").digest()))
-        is_too_early = place not in self._newest and record.timestamp_ms < self._journal.began_at // NS_PER_MS
-        if not (has_letter or is_too_early or refusal == DUPLICATE):
-            self._absent.append((record, event, bool(refusal)))
+        has_dead_letter = (
+            record.location in self._refused_positions or sha256(payload).digest() in self._refused_digests
+        )
+        is_before_book_start = (
+            partition not in self._last_journaled and record.timestamp_ms < self._journal.first_tick_at // NS_PER_MS
+        )
+        if not (has_dead_letter or is_before_book_start or expected_refusal == DUPLICATE):
+            self._absent_inputs.append(_AbsentInput(record, event, is_invalid=bool(expected_refusal)))
 
     def _expected_refusal(self, record: RawRecord, event: Event) -> str:
         """Return the class of reason for which a sequencer must refuse a record, or an empty string.
 
-        The record's dead letter may have expired, or may not be archived yet.
+        The sequencer's checks are run again, because the dead letter may have expired, or may not be archived yet.
         """
-        if _depends_on_others(event):
+        if _has_unpredictable_refusal(event):
             return ""
-        begun = [settings for at, settings in self._settings if at // NS_PER_MS <= record.timestamp_ms]
-        self._intake.set_books(begun[-1:])
+
+        # The settings that applied when the record was written decide. Before the book began, there are none.
+        settings_so_far = [
+            settings
+            for changed_at, settings in self._settings_history
+            if changed_at // NS_PER_MS <= record.timestamp_ms
+        ]
+        self._intake.set_books(settings_so_far[-1:])
         outcome = self._intake.accept(record, record.timestamp_ms * NS_PER_MS)
         return reason_class(outcome.reason) if isinstance(outcome, RecordRefused) else ""
 
-    def result(self, read: Mapping[tuple[str, int], int]) -> Unjournaled:
-        """Return what the journal lacks. `read` has the sequencer's next offset in each partition, where known."""
+    def result(self, next_offsets: Mapping[_PartitionId, int]) -> Unjournaled:
+        """Return the absent inputs, divided into those that are surely missing and those that cannot be judged.
+
+        `next_offsets` has the sequencer's next offset in each partition, where known.
+        """
         missing: list[str] = []
-        unchecked = defaultdict[str, list[str]](list)
-        for record, event, is_invalid in self._absent:
-            place = record.topic, record.partition
+        unchecked_by_reason = defaultdict[str, list[str]](list)
+        for record, event, is_invalid in self._absent_inputs:
             written_at = record.timestamp_ms * NS_PER_MS
-            age_ns = self._journal.ends_at - written_at
+            age_ns = self._journal.last_record_at - written_at
+            label = f"{type(event).__name__} {event.id} at {record.location}, written {moment(written_at)} UTC"
 
-            # A topic that was restored reuses offsets, so one that was read before the record was written says nothing.
-            is_overtaken = record.offset < self._newest.get(place, (0, 0))[1]
-            is_passed = age_ns >= 0 and record.offset < read.get(place, 0)
-            is_due = is_overtaken or is_passed or age_ns > MAX_LAG_NS
-            may_be_refused = is_invalid or (_depends_on_others(event) and not MAX_LAG_NS < age_ns < LETTERS_KEPT_NS)
+            # A refusal that cannot be predicted is ruled out only while its dead letter would have to exist.
+            would_have_dead_letter = MAX_LAG_NS < age_ns < DEAD_LETTER_RETENTION_NS
+            may_be_refused = is_invalid or (_has_unpredictable_refusal(event) and not would_have_dead_letter)
 
-            name = f"{type(event).__name__} {event.id} at {record.location}, written {moment(written_at)} UTC"
             if self._was_deleted(record.topic, written_at):
-                unchecked["an alert says that their topic lost records before they were read"].append(name)
-            elif not is_due and age_ns > BEHIND_NS:
-                unchecked["the sequencer may not have read them yet"].append(name)
-            elif is_due and may_be_refused:
-                unchecked["they were probably refused, although no dead letter was found"].append(name)
-            elif is_due:
-                versions = self._journal.versions(event).values()
-                missing.append(f"{name}, which differs from record {min(versions):,}" if versions else name)
+                unchecked_by_reason["an alert says that their topic lost records before they were read"].append(label)
+            elif not self._must_have_been_read(record, age_ns, next_offsets):
+                if age_ns > BEHIND_NS:  # a younger record is merely on its way
+                    unchecked_by_reason["the sequencer may not have read them yet"].append(label)
+            elif may_be_refused:
+                unchecked_by_reason["they were probably refused, although no dead letter was found"].append(label)
+            else:
+                same_id_seqs = self._journal.seqs_by_digest(event).values()
+                missing.append(f"{label}, which differs from record {min(same_id_seqs):,}" if same_id_seqs else label)
 
-        doubts = [f"inputs that the journal lacks ({why}): {_named(x)}" for why, x in unchecked.items()]
-        return Unjournaled(missing=_named(missing), unchecked="; ".join(doubts))
+        unchecked = [
+            f"inputs that the journal lacks ({reason}): {_list_first_few(labels)}"
+            for reason, labels in unchecked_by_reason.items()
+        ]
+        return Unjournaled(missing=_list_first_few(missing), unchecked="; ".join(unchecked))
+
+    def _must_have_been_read(self, record: RawRecord, age_ns: int, next_offsets: Mapping[_PartitionId, int]) -> bool:
+        """Return whether the sequencer must have read a record that was written `age_ns` before the journal's end."""
+        partition = record.topic, record.partition
+        is_later_record_journaled = record.offset < self._last_journaled.get(partition, _JournaledInput()).offset
+
+        # A restored topic reuses offsets, so the sequencer's offset counts only if it is not older than the record.
+        is_sequencer_past = age_ns >= 0 and record.offset < next_offsets.get(partition, 0)
+        return is_later_record_journaled or is_sequencer_past or age_ns > MAX_LAG_NS
 
     def _was_deleted(self, topic: str, written_at: int) -> bool:
         """Return whether a sequencer has reported, after this time, that unread records of a topic were deleted."""
-        later = (each for each in self._alerts if each.observed_at >= written_at)
-        return any(each.id == deletion_alert(topic, self._book, each.observed_at).id for each in later)
+        later_alerts = (alert for alert in self._worker_alerts if alert.observed_at >= written_at)
+        return any(alert.id == deletion_alert(topic, self._book, alert.observed_at).id for alert in later_alerts)
 
 
-def _depends_on_others(event: Event) -> bool:
+def _has_unpredictable_refusal(event: Event) -> bool:
     """Return whether an input's fate depends on the other books, or on the code that the sequencer's machine trusts."""
     return isinstance(event, BookChangeRequested)
 
 
-def _named(names: list[str]) -> str:
-    more = len(names) - MAX_NAMED
-    return "; ".join(names[:MAX_NAMED]) + (f"; and {more:,} more" if more > 0 else "")
+def _list_first_few(labels: list[str]) -> str:
+    text = "; ".join(labels[:MAX_NAMED_RECORDS])
+    omitted_count = len(labels) - MAX_NAMED_RECORDS
+    return f"{text}; and {omitted_count:,} more" if omitted_count > 0 else text

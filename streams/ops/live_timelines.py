@@ -1,7 +1,8 @@
 """Follows the topics of live books, and keeps a timeline of every book.
 
 Decisions and their results are read from each book's start, so positions and orders are complete. The journal, with its
-market data and texts, is read only for a recent window. Older decisions move to a shelf. The log is never written.
+market data and texts, is read only for a recent window. Older decisions move to a file, a `Shelf`. The log is
+never written.
 """
 
 from abc import ABC, abstractmethod
@@ -46,15 +47,15 @@ from quorum.streams.ops.overview import Overview
 
 MAX_MARKET_EVENTS = 1_000_000
 """Number of market events of one book at which the older half is forgotten."""
-SLACK = 1.125
+HISTORY_SLACK = 1.125
 """Old market data is dropped once the history in memory is this many times as long as the window to keep."""
 RECENT_ORDERS = 1_000
 MAX_NOTICES = 200
 """Number of alerts, and of dead letters, that are kept."""
-SHOWN_BYTES = 300
+MAX_DEAD_LETTER_BYTES = 300
 POLL_S = 0.02
 READ = (JOURNAL, PROGRESS, EXECUTORS, DEAD_LETTERS, *DERIVED_TOPICS)
-_WINDOW = (
+_WINDOW_CAVEAT = (
     "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"
     " from the marks, so the breaker may measure a slightly deeper drawdown."
 )
@@ -65,24 +66,29 @@ class OrderTopic:
     """A book's events on `orders`, each once, in the order of the topic."""
 
     def __init__(self, shelf: Shelf | None = None) -> None:
-        self._shelf = shelf or Shelf()
-        self._recent = dict[str, Event]()
+        self._on_disk = shelf or Shelf()
+        self._in_memory = dict[str, Event]()
 
     def __len__(self) -> int:
-        return self._shelf.count + len(self._recent)
+        return self._on_disk.count + len(self._in_memory)
 
     def add(self, event: Event) -> None:
         """Append an event, unless it is a repeat."""
-        if event.id not in self._recent and self._shelf.get(event.id, ORDERS) is None:
-            self._recent[event.id] = event
-            if len(self._recent) % RECENT_ORDERS == 0 and self._shelf.put(list(self._recent.values())):
-                self._recent.clear()
+        if event.id in self._in_memory or self._on_disk.get(event.id, ORDERS) is not None:
+            return
+        self._in_memory[event.id] = event
+
+        # Events move to disk in batches. If that fails, they stay in memory until the next batch is full.
+        if len(self._in_memory) % RECENT_ORDERS == 0:
+            is_saved = self._on_disk.put(list(self._in_memory.values()))
+            if is_saved:
+                self._in_memory.clear()
 
     def page(self, offset: int, count: int) -> list[Event]:
         """Return up to `count` events after the first `offset`."""
-        older = self._shelf.page(offset, count)
-        start = max(0, offset - self._shelf.count)
-        return [*older, *islice(self._recent.values(), start, start + count - len(older))]
+        older = self._on_disk.page(offset, count)
+        start = max(0, offset - self._on_disk.count)
+        return [*older, *islice(self._in_memory.values(), start, start + count - len(older))]
 
 
 class TimelineFollower(ABC):
@@ -92,6 +98,7 @@ class TimelineFollower(ABC):
     """
 
     def __init__(self, history_s: float) -> None:
+        """Start without books. The last `history_s` seconds of each journal are kept in memory."""
         self._history_ns = int(history_s * NS_PER_S)
         self.timelines: dict[str, Timeline] = {}
         self.overview = Overview()
@@ -102,10 +109,13 @@ class TimelineFollower(ABC):
         self.unreadable: dict[str, str] = {}
         """Books whose settings or records this version cannot use, with the reason."""
         self._pending: dict[str, list[Event]] = defaultdict(list)
+        """By book, the events that were read but are not yet in its timeline."""
         self._skipped: dict[str, int] = {}
-        """Last entry before the window, by book."""
+        """By book, the last journal record before the window that is read."""
         self._journaled: dict[str, int] = defaultdict(int)
+        """By book, the last journal record that was read."""
         self._processed: dict[str, int] = defaultdict(int)
+        """By book, the last journal record for which an output of the desk was read."""
 
     @abstractmethod
     def close(self) -> None:
@@ -117,7 +127,7 @@ class TimelineFollower(ABC):
 
     @abstractmethod
     def _load(self) -> None:
-        """Note the entries before the window in `_skipped` and `_journaled`, and apply all records up to now."""
+        """Apply all records up to now. First set `_skipped` and `_journaled` to the window's start."""
 
     @abstractmethod
     def _sort(self, records: Sequence[Any]) -> None:
@@ -132,84 +142,125 @@ class TimelineFollower(ABC):
         self._load()
         for book, timeline in list(self.timelines.items()):
             try:
-                if book in self._skipped and not timeline.caveats:
-                    timeline.caveats.append(_WINDOW.format(moment(timeline.time_at(timeline.first_seq))))
-                timeline.state_at(timeline.last_seq)  # builds the checkpoints
-            except Exception as error:  # noqa: BLE001 - as in `apply`
-                self._give_up(book, error)
+                if book in self._skipped and not timeline.caveats:  # the start of its journal was not read
+                    window_start = moment(timeline.time_at(timeline.first_seq))
+                    timeline.caveats.append(_WINDOW_CAVEAT.format(window_start))
+                timeline.state_at(timeline.last_seq)  # builds the checkpoints now, so that the first query is fast
+            except Exception as error:  # noqa: BLE001 - one book's records must not hide the other books
+                self._mark_unreadable(book, error)
 
     def apply(self, records: Sequence[Any]) -> None:
         """Add records to the timelines."""
         self._sort(records)
         for book, events in list(self._pending.items()):
             try:
-                self._extend(book, events)
+                self._extend_timeline(book, events)
             except Exception as error:  # noqa: BLE001 - one book's records must not hide the other books
-                self._give_up(book, error)
+                self._mark_unreadable(book, error)
 
-    def _give_up(self, book: str, error: Exception) -> None:
+    def _mark_unreadable(self, book: str, error: Exception) -> None:
+        """Drop the timeline of a book whose records cannot be used, and record why."""
         log.error("book is no longer followed", extra={"book": book, "error": repr(error)})
         reason = str(error) if isinstance(error, BookError) else "its records contradict each other; see the log"
         self.unreadable[book] = reason
         self.timelines.pop(book, None)
 
-    def _extend(self, book: str, events: list[Event]) -> None:
+    def _extend_timeline(self, book: str, pending_events: list[Event]) -> None:
+        """Move a book's pending events into its timeline, which is created once the book's settings have arrived."""
         if book in self.unreadable:
-            events.clear()
+            pending_events.clear()
+
         if book not in self.timelines:
-            first = next((event for event in events if isinstance(event, BookChanged)), None)
-            if first is None:
-                del events[:-MAX_MARKET_EVENTS]
-                return  # no desk has started the book yet
-            self.timelines[book] = Timeline(book_of(first.settings), self._new_shelf())
+            first_settings = next((event for event in pending_events if isinstance(event, BookChanged)), None)
+            if first_settings is None:
+                # No desk has started the book yet. Its events keep waiting, but must not fill the memory.
+                del pending_events[:-MAX_MARKET_EVENTS]
+                return
+            self.timelines[book] = Timeline(book_of(first_settings.settings), self._new_shelf())
             self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
+
         timeline = self.timelines[book]
-        for event in events:
+        view = self.overview.books[book]
+        for event in pending_events:
             if type(event) is OrderAccepted:
-                self.overview.books[book].detect_other_executor(event)
+                view.detect_other_executor(event)
         add_events(timeline, self._pending.pop(book))
+
+        # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.
         timeline.last_seq = min(self._journaled[book], self._processed[book])
-        timeline.locked = self.overview.books[book].locked
-        timeline.warm_at = self.overview.books[book].warm_at or min(timeline.warm_at, timeline.now)
-        if timeline.first_seq >= timeline.last_seq:
+        timeline.locked = view.locked
+        is_warming_up = view.warm_at != 0
+        timeline.warm_at = view.warm_at if is_warming_up else min(timeline.warm_at, timeline.now)
+        _trim_history(timeline, self._history_ns)
+
+    def _on_entries(self, records: Iterable[Event]) -> None:
+        """Queue journal records for their books' timelines, and skip those that were read before."""
+        for record in records:
+            if record.seq > self._journaled[record.book]:
+                self._journaled[record.book] = record.seq
+                self._pending[record.book].append(record)
+                self._queue_copied_request(record)
+
+    def _queue_copied_request(self, event: Event) -> None:
+        """If an event is an executor's copy of an order or a cancel, queue the original, in case that is lost.
+
+        It is only shown in the timeline. It stays out of `orders`, from which own executors trade.
+        """
+        if type(event) is not RequestCopied:
             return
-        if sum(map(len, timeline.market.values())) > MAX_MARKET_EVENTS:
-            timeline.forget_before((timeline.first_seq + timeline.last_seq + 1) // 2)
-        elif timeline.now - timeline.time_at(timeline.first_seq + 1) > SLACK * self._history_ns:
-            timeline.forget_before(timeline.seq_at(timeline.now - self._history_ns))
-
-    def _on_entries(self, entries: Iterable[Event]) -> None:
-        for entry in entries:
-            if entry.seq > self._journaled[entry.book]:
-                self._journaled[entry.book] = entry.seq
-                self._pending[entry.book].append(entry)
-                self._add_original(entry)
-
-    def _add_original(self, event: Event) -> None:
-        """Show the request in an executor's copy, in case it is lost. It stays out of `orders`, which others trade."""
-        if type(event) is RequestCopied and (request := original_of(event)) and request.seq:
+        request = original_of(event)
+        if request is not None and request.seq != 0:
             self._pending[event.book].append(request)
 
     def _on_output(self, event: Event) -> None:
+        """Pass an event from any topic but the journal to the notices, the overview and its book's timeline."""
         if isinstance(event, ExecutorReported):
             self.overview.apply(event)
             return
+
         if isinstance(event, RecordRefused):
-            known = [each for each in self.dead_letters if each.position == event.position]
-            letters = distinct_letters([*known, replace(event, payload=event.payload[:SHOWN_BYTES])])
-            self.dead_letters.extend(islice(letters, len(known), None))
+            self._add_dead_letter(event)
         elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
             self.alerts.append(event)
-        if isinstance(event, AlertRaised) and event.book and not event.seq:  # such as a feed's hold of prices
-            self.overview.apply(event)
-        if not event.book or not event.seq:
+
+        # Only what a desk has derived from a journal record belongs in a timeline.
+        if not event.book or event.seq == 0:
+            if isinstance(event, AlertRaised) and event.book:  # such as a feed's alert that it withholds prices
+                self.overview.apply(event)
             return
+
         if TOPIC_OF[type(event)] == ORDERS:
             self.orders[event.book].add(event)
         elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired | PositionChanged):
             self.overview.apply(event)
         self._processed[event.book] = max(self._processed[event.book], event.seq)
-        events = self._pending[event.book]
-        is_old = type(event) in BULKY and event.seq <= self._skipped.get(event.book, 0)
-        if not is_old and not isinstance(event, JournalProcessed | SoftwareChanged):
-            events.append(event)
+
+        # The book gets a queue even if this event is left out, so that the end of its timeline advances.
+        pending_events = self._pending[event.book]
+        is_bulky_before_window = type(event) in BULKY and event.seq <= self._skipped.get(event.book, 0)
+        if not is_bulky_before_window and not isinstance(event, JournalProcessed | SoftwareChanged):
+            pending_events.append(event)
+
+    def _add_dead_letter(self, letter: RecordRefused) -> None:
+        """Keep a dead letter with a shortened payload, unless it repeats one about the same record."""
+        same_position = [earlier for earlier in self.dead_letters if earlier.position == letter.position]
+        shortened = replace(letter, payload=letter.payload[:MAX_DEAD_LETTER_BYTES])
+        distinct = distinct_letters([*same_position, shortened])
+        self.dead_letters.extend(islice(distinct, len(same_position), None))
+
+
+def _trim_history(timeline: Timeline, history_ns: int) -> None:
+    """Make a timeline forget old market data once it has too many events, or reaches back well beyond `history_ns`."""
+    if timeline.first_seq >= timeline.last_seq:
+        return
+
+    market_event_count = sum(map(len, timeline.market.values()))
+    if market_event_count > MAX_MARKET_EVENTS:
+        middle_seq = (timeline.first_seq + timeline.last_seq + 1) // 2
+        timeline.forget_before(middle_seq)
+        return
+
+    # With some slack, the timeline is trimmed now and then, and not at every new record.
+    span_ns = timeline.now - timeline.time_at(timeline.first_seq + 1)
+    if span_ns > HISTORY_SLACK * history_ns:
+        timeline.forget_before(timeline.seq_at(timeline.now - history_ns))

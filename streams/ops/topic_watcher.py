@@ -57,16 +57,16 @@ MAX_OFFSETS = 500_000
 
 The minimum gives an idle book some history, and the maximum limits the loading time on a busy cluster.
 """
-JOURNAL_NEWEST = 8
+JOURNAL_TAIL_OFFSETS = 8
 """Number of offsets to search for a journal partition's newest record, because transactions leave markers."""
-CLOCKS_MS = 60_000
+MAX_CLOCK_SKEW_MS = 60_000
 """Maximum difference between the clocks of desk and executor, in ms."""
 _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 """Topics whose older records may concern something that is still open."""
 _HANDLED_TYPES = frozenset(map(str.encode, HANDLED_TYPES))
-_PLACES = partitions_of(topic for topic in PARTITIONS_OF if topic in READ)
+_TIMELINE_PARTITIONS = partitions_of(topic for topic in PARTITIONS_OF if topic in READ)
 _TRADING_TOPICS = (*(topic.name for topic in TOPICS if topic.is_input), JOURNAL, REQUESTS, ORDERS, PROGRESS, BOOKS)
-_PLACED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
+_ORDERED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
 
 
 class KafkaWatcher(Watcher):
@@ -77,82 +77,115 @@ class KafkaWatcher(Watcher):
         self._kafka = kafka
         self._reader = _reader(kafka)
         self._transactions = TransactionWatch(kafka, _TRADING_TOPICS) if newest is None else None
-        self._journal_read = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
+        self._journal_end_offsets = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
 
     def skip_missing_topics(self) -> str:
-        absent = Cluster(self._kafka).absent([*self._newest, JOURNAL])
-        left = {topic: count for topic, count in self._newest.items() if self._kafka.name(topic) not in absent}
-        if not (absent and left):
+        """Stop watching the topics that do not exist, and return a sentence that names them.
+
+        If all topics exist, or none does, nothing changes and the sentence is empty.
+        """
+        absent_names = Cluster(self._kafka).absent([*self._newest, JOURNAL])
+        existing = {
+            topic: count for topic, count in self._newest.items() if self._kafka.name(topic) not in absent_names
+        }
+        if not absent_names or not existing:
             return ""
-        self.overview.missing_topics.update(self._newest.keys() - left.keys())
+        self.overview.missing_topics.update(self._newest.keys() - existing.keys())
+
+        # Without the venue's answers, all orders would seem to be working, old stops too.
         if not self.overview.missing_topics.isdisjoint(FILL_TOPICS):
-            left.pop(ORDERS, None)  # without their answers, all of them would seem to be working, old stops too
-        self._newest = left
-        if self._kafka.name(JOURNAL) in absent:
-            self._journal_read.clear()
-        return missing_topics_message(self._kafka, absent)
+            existing.pop(ORDERS, None)
+        self._newest = existing
+        if self._kafka.name(JOURNAL) in absent_names:
+            self._journal_end_offsets.clear()
+        return missing_topics_message(self._kafka, absent_names)
 
     def __enter__(self) -> Self:
-        blocked = self._blocked()  # first, because it may take a while, and what is read should be fresh
-        places = current_partitions(self._kafka, self._newest)
-        starts = {}
-        bounds = bounds_of(self._kafka, places)
-        since = self._since_yesterday() if PORTFOLIO in self._newest else {}
-        for (topic, n), (low, high) in bounds.items():
-            starts[topic, n] = max(low, min(high - self._newest[topic], since.get((topic, n), high)))
-            if starts[topic, n] > low and topic in _STATEFUL_TOPICS:
-                self.overview.partial.add(n)
-        for place, at in self._since_orders(starts).items():
-            starts[place] = min(at, starts[place])
-        settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
-        for each in (settings, starts):
-            for message in _by_time(chain.from_iterable(self._reader.read_to_end(each))):
-                self._process(message)
+        """Read the newest records of the watched topics into the overview."""
+        blocked = self._blocked_partitions()  # first, because it may take a while, and what is read should be fresh
+        partitions = current_partitions(self._kafka, self._newest)
+        bounds = bounds_of(self._kafka, partitions)
+
+        # Each partition is read from its newest offsets on. Today's profit needs `portfolio` since yesterday too.
+        yesterday_offsets = self._portfolio_offsets_of_yesterday() if PORTFOLIO in self._newest else {}
+        start_offsets = {}
+        for partition, (first_offset, end_offset) in bounds.items():
+            topic, number = partition
+            wanted_offset = min(end_offset - self._newest[topic], yesterday_offsets.get(partition, end_offset))
+            start_offsets[partition] = max(first_offset, wanted_offset)
+            if wanted_offset > first_offset and topic in _STATEFUL_TOPICS:  # skipped records may still matter
+                self.overview.partial.add(number)
+        for partition, offset in self._fill_offsets_for_orders(start_offsets).items():
+            start_offsets[partition] = min(offset, start_offsets[partition])
+
+        # Settings are read first, because they decide which fills a book trusts.
+        settings_offsets = {
+            (topic, number): start_offsets.pop((topic, number)) for topic, number in partitions if topic == BOOKS
+        }
+        for offsets in (settings_offsets, start_offsets):
+            messages = chain.from_iterable(self._reader.read_to_end(offsets))
+            for message in _merge_by_write_time(messages):
+                self._apply_message(message)
+
         self._read_journal_ends()
-        _note_blocked(self.overview, blocked)
+        _show_blocked_partitions(self.overview, blocked)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._reader.close()
 
-    def _since_yesterday(self) -> dict[PartitionId, int]:
+    def _portfolio_offsets_of_yesterday(self) -> dict[PartitionId, int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
 
-        A mark from before midnight shows which one is today's first.
+        An equity mark from before midnight shows which one is today's first.
         """
         now = time.time_ns()
         yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS
         return self._reader.offsets_at(dict.fromkeys(partitions_of([PORTFOLIO]), yesterday_ms))
 
-    def _since_orders(self, starts: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
-        """Return the offsets at which the fills begin that may answer the orders read from `starts` on.
+    def _fill_offsets_for_orders(self, start_offsets: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
+        """Return where to start in the fill topics to get every answer to the orders read from `start_offsets` on.
 
         If an answer were missed, a completed order would appear as open.
         """
-        orders = {place: at for place, at in starts.items() if place[0] == ORDERS}
-        fills = [place for place in starts if place[0] in FILL_TOPICS]
-        if not (orders and fills):
+        order_offsets = {
+            (topic, number): offset for (topic, number), offset in start_offsets.items() if topic == ORDERS
+        }
+        fill_partitions = [(topic, number) for topic, number in start_offsets if topic in FILL_TOPICS]
+        if not order_offsets or not fill_partitions:
             return {}
-        oldest: dict[int, int] = {}
+
         with _reader(self._kafka) as reader:
-            for message in chain.from_iterable(reader.read_to_end(orders)):
-                oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            # A user's executor may choose another partition than the book's.
-            return reader.offsets_at({(topic, n): oldest.get(n, min(oldest.values())) for topic, n in fills if oldest})
+            # No answer is older than the first order of its partition, unless the executor's clock is behind.
+            since_ms_by_number: dict[int, int] = {}
+            for message in chain.from_iterable(reader.read_to_end(order_offsets)):
+                since_ms = max(0, _written_at_ms(message) - MAX_CLOCK_SKEW_MS)
+                since_ms_by_number.setdefault(message.partition() or 0, since_ms)
+
+            # A user's executor may choose another partition than the book's, so those without orders are read too.
+            since_ms_by_partition = {}
+            if since_ms_by_number:
+                earliest_ms = min(since_ms_by_number.values())
+                for topic, number in fill_partitions:
+                    since_ms_by_partition[topic, number] = since_ms_by_number.get(number, earliest_ms)
+            return reader.offsets_at(since_ms_by_partition)
 
     def follow(self, seconds: float) -> None:
-        _note_blocked(self.overview, self._blocked())
-        for message in _by_time(self._reader.gather(seconds, 10_000)):
-            self._process(message)
+        _show_blocked_partitions(self.overview, self._blocked_partitions())
+        for message in _merge_by_write_time(self._reader.gather(seconds, 10_000)):
+            self._apply_message(message)
         self._read_journal_ends()
 
-    def _blocked(self) -> list[BlockedPartition]:
+    def _blocked_partitions(self) -> list[BlockedPartition]:
         return self._transactions.blocked() if self._transactions else []
 
-    def _process(self, message: Message) -> None:
-        kind = header_of(message, "type")
-        if kind is not None and kind not in _HANDLED_TYPES:
+    def _apply_message(self, message: Message) -> None:
+        """Apply the event in a Kafka message to the overview, if it is of interest and legitimate on its topic."""
+        # The header saves decoding events that the overview would ignore. A user's producer may omit it.
+        type_name = header_of(message, "type")
+        if type_name is not None and type_name not in _HANDLED_TYPES:
             return
+
         try:
             event = decode(message.value() or b"")
         except RefusedError:
@@ -162,33 +195,42 @@ class KafkaWatcher(Watcher):
             self.overview.apply(event)
 
     def _read_journal_ends(self) -> None:
-        """Read the newest record of each journal partition that has grown. Other journal records are not read."""
-        starts = {}
-        for (topic, n), (low, high) in bounds_of(self._kafka, [(JOURNAL, n) for n in self._journal_read]).items():
-            if high > self._journal_read[n]:
-                starts[topic, n] = max(low, high - JOURNAL_NEWEST)
-                self._journal_read[n] = high
-        if not starts:
+        """Tell the overview how far each journal reaches, by reading the tail of every partition that has grown."""
+        journal_partitions = [(JOURNAL, number) for number in self._journal_end_offsets]
+        tail_offsets = {}
+        for (topic, number), (first_offset, end_offset) in bounds_of(self._kafka, journal_partitions).items():
+            if end_offset > self._journal_end_offsets[number]:
+                tail_offsets[topic, number] = max(first_offset, end_offset - JOURNAL_TAIL_OFFSETS)
+                self._journal_end_offsets[number] = end_offset
+        if not tail_offsets:
             return
+
+        # A sequencer's checkpoint has the last `seq` of every book in its partition.
         with _reader(self._kafka) as reader:
-            for message in chain.from_iterable(reader.read_to_end(starts)):
-                if (position := checkpoint_of(message)) is not None:
-                    self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
+            for message in chain.from_iterable(reader.read_to_end(tail_offsets)):
+                checkpoint = checkpoint_of(message)
+                if checkpoint is not None:
+                    self.overview.at_end_of_journal(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
 
 
-def _note_blocked(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
+def _show_blocked_partitions(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
+    """Give each book's view a message about the partitions in which an open transaction may delay its records."""
     for name, view in overview.books.items():
-        view.blocked_partitions_message = blocked_partitions_message(
-            [each for each in blocked if each.concerns(name, has_accounts=bool(view.accounts))]
-        )
+        relevant = [partition for partition in blocked if partition.concerns(name, has_accounts=bool(view.accounts))]
+        view.blocked_partitions_message = blocked_partitions_message(relevant)
 
 
-def _by_time(messages: Iterable[Message]) -> Iterable[Message]:
-    """Merge partitions by the time of writing, so that a split restates only the fills before it."""
-    partitions = defaultdict(list)
-    for each in messages:
-        partitions[each.topic(), each.partition()].append(each)
-    return merge(*partitions.values(), key=lambda each: each.timestamp()[1])
+def _merge_by_write_time(messages: Iterable[Message]) -> Iterable[Message]:
+    """Merge partitions by the time of writing, so that a stock split restates only the fills before it."""
+    messages_by_partition = defaultdict(list)
+    for message in messages:
+        messages_by_partition[message.topic(), message.partition()].append(message)
+    return merge(*messages_by_partition.values(), key=_written_at_ms)
+
+
+def _written_at_ms(message: Message) -> int:
+    _, timestamp_ms = message.timestamp()
+    return timestamp_ms
 
 
 def _reader(kafka: Kafka) -> Reader:
@@ -208,81 +250,135 @@ class KafkaFollower(TimelineFollower):
         self._reader.close()
 
     def poll(self) -> list[Message]:
-        _note_blocked(self.overview, self._transactions.blocked())
+        _show_blocked_partitions(self.overview, self._transactions.blocked())
         return self._reader.gather(POLL_S, 1_000)
 
     def _load(self) -> None:
-        starts, skipped = self._starts()
-        self._skipped = {book: seq for position in skipped.values() for book, seq in position.seqs.items()}
+        """Build the timelines from all of the desks' outputs, but from only a recent window of the journals."""
+        start_offsets = self._window_start_offsets()
+        checkpoints = self._checkpoints_before(start_offsets)
+        self._skipped = {book: seq for checkpoint in checkpoints.values() for book, seq in checkpoint.seqs.items()}
         self._journaled.update(self._skipped)
-        for messages in self._reader.read_to_end({place: at for place, at in starts.items() if place[0] != JOURNAL}):
+
+        journal_offsets = {}
+        output_offsets = {}
+        for (topic, number), offset in start_offsets.items():
+            if topic == JOURNAL:
+                journal_offsets[topic, number] = offset
+            else:
+                output_offsets[topic, number] = offset
+
+        # The outputs come first, because they show where in the journal the inputs before the window belong.
+        for messages in self._reader.read_to_end(output_offsets):
             self._sort(messages)
-        self._add_skipped_inputs(skipped)
-        for messages in self._reader.read_to_end({place: at for place, at in starts.items() if place[0] == JOURNAL}):
+        self._queue_inputs_before_window(checkpoints)
+        for messages in self._reader.read_to_end(journal_offsets):
             self.apply(messages)
 
     def _sort(self, records: Sequence[Message]) -> None:
+        """Decode Kafka messages, and pass journal records to one handler and the events of other topics to another."""
         for message in records:
             topic = self._reader.topic_of(message)
             if topic == JOURNAL:
                 self._on_entries(journal_records_of(message))
-                if position := checkpoint_of(message):
-                    self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
-            elif (event := read_trusted(message, Event)) and TOPIC_OF[type(event)] == topic:
+                if checkpoint := checkpoint_of(message):
+                    self.overview.at_end_of_journal(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+                continue
+
+            # An event on another topic than that of its type is not legitimate.
+            event = read_trusted(message, Event)
+            if event is not None and TOPIC_OF[type(event)] == topic:
                 self._on_output(event)
 
     # The window
 
-    def _starts(self) -> tuple[dict[PartitionId, int], dict[int, SequencerCheckpoint]]:
-        """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
-        kafka = self._kafka
-        bounds = bounds_of(self._kafka, _PLACES)
-        starts = {place: low for place, (low, _) in bounds.items()}
+    def _window_start_offsets(self) -> dict[PartitionId, int]:
+        """Return the offset from which to read each partition, so that loading stays fast on a long log."""
+        bounds = bounds_of(self._kafka, _TIMELINE_PARTITIONS)
         since_ms = max(0, time.time_ns() - self._history_ns) // NS_PER_MS
-        for (topic, n), (low, high) in bounds.items():
-            if topic in (PROGRESS, DEAD_LETTERS, EXECUTORS):
-                starts[topic, n] = max(low, high - (MAX_NOTICES if topic == DEAD_LETTERS else MIN_OFFSETS))
+        start_offsets = {}
+        for (topic, number), (first_offset, end_offset) in bounds.items():
+            if topic == DEAD_LETTERS:
+                offset = end_offset - MAX_NOTICES
+            elif topic in (PROGRESS, EXECUTORS):  # only the newest reports count
+                offset = end_offset - MIN_OFFSETS
             elif topic in (JOURNAL, REQUESTS):
-                recent = offset_at(kafka, topic, n, since_ms) if high - low > MIN_OFFSETS else low
-                starts[topic, n] = max(low, high - MAX_OFFSETS, min(recent, high - MIN_OFFSETS))
-        skipped = {}
-        for n in (n for n in range(PARTITIONS) if starts[JOURNAL, n]):
-            positions = (checkpoint_of(each) for each in read_partition(kafka, JOURNAL, n, starts[JOURNAL, n]))
-            skipped[n] = next(filter(None, positions), SequencerCheckpoint())
-        return starts, skipped
+                is_long = end_offset - first_offset > MIN_OFFSETS
+                offset = offset_at(self._kafka, topic, number, since_ms) if is_long else first_offset
+                offset = min(offset, end_offset - MIN_OFFSETS)  # an idle book still gets some history
+                offset = max(offset, end_offset - MAX_OFFSETS)  # a busy one must not take too long to load
+            else:  # decisions are read from the start, so that positions and orders are complete
+                offset = first_offset
+            start_offsets[topic, number] = max(first_offset, offset)
+        return start_offsets
 
-    def _add_skipped_inputs(self, skipped: Mapping[int, SequencerCheckpoint]) -> None:
-        """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
-        inputs: dict[str, list[Event]] = defaultdict(list)
-        for topic, n in current_partitions(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
-            if any(position.offsets.get(topic, {}).get(str(n)) for position in skipped.values()):
-                for message in read_partition(self._kafka, topic, n, 0):
-                    event = read_trusted(message, Event)
-                    if event is None or not self.overview.trusts(topic, event):
-                        continue
-                    book = event.key if topic == CONTROL else event.book
-                    read = skipped.get(partition_of(book), SequencerCheckpoint()).offsets.get(topic, {}).get(str(n), 0)
-                    if book in self._skipped and (message.offset() or 0) < read:
-                        inputs[book].append(event)
-                        self._add_original(event)
-        for book, events in inputs.items():
-            self._pending[book] += list(_positioned(events, self._pending[book], self._skipped[book]))
+    def _checkpoints_before(self, start_offsets: Mapping[PartitionId, int]) -> dict[int, SequencerCheckpoint]:
+        """Return, by number of a journal partition whose start is skipped, its last checkpoint before the window."""
+        checkpoints = {}
+        for number in range(PARTITIONS):
+            start_offset = start_offsets[JOURNAL, number]
+            if start_offset > 0:
+                newest_first = map(checkpoint_of, read_partition(self._kafka, JOURNAL, number, start_offset))
+                checkpoints[number] = next(filter(None, newest_first), SequencerCheckpoint())
+        return checkpoints
+
+    def _queue_inputs_before_window(self, checkpoints: Mapping[int, SequencerCheckpoint]) -> None:
+        """Queue the commands and the venue's answers that were journaled before the window, from their own topics.
+
+        `checkpoints` has, by journal partition, how far its sequencer had read when the window begins.
+        """
+        if not checkpoints:
+            return
+
+        inputs_by_book: dict[str, list[Event]] = defaultdict(list)
+        for topic, number in current_partitions(self._kafka, (CONTROL, *FILL_TOPICS)):
+            if not any(_next_offset(checkpoint, topic, number) > 0 for checkpoint in checkpoints.values()):
+                continue  # nothing of this partition was journaled before the window
+
+            for message in read_partition(self._kafka, topic, number, 0):
+                event = read_trusted(message, Event)
+                if event is None or not self.overview.trusts(topic, event):
+                    continue
+                book = event.key if topic == CONTROL else event.book  # a command names its book in the key
+                checkpoint = checkpoints.get(partition_of(book), SequencerCheckpoint())
+                is_before_window = (message.offset() or 0) < _next_offset(checkpoint, topic, number)
+                if book in self._skipped and is_before_window:
+                    inputs_by_book[book].append(event)
+                    self._queue_copied_request(event)
+
+        # On its own topic, an input has no `seq` yet.
+        for book, inputs in inputs_by_book.items():
+            self._pending[book] += list(_with_inferred_seqs(inputs, self._pending[book], self._skipped[book]))
 
 
-def _positioned(inputs: list[Event], outputs: list[Event], last: int) -> Iterator[Event]:
-    """Yield inputs with journal positions up to `last`, as far as the desk's outputs reveal them.
+def _next_offset(checkpoint: SequencerCheckpoint, topic: str, number: int) -> int:
+    """Return the first offset of an input partition that the sequencer had not yet read at a checkpoint."""
+    return checkpoint.offsets.get(topic, {}).get(str(number), 0)
 
-    Commands and fills have the position of their result; without one, the desk never saw them. The venue's other
-    answers often have no result, and are placed by their time.
-    """
-    outputs = sorted((each for each in outputs if each.seq <= last), key=attrgetter("seq"))
-    results = {each.cause: each for each in reversed(outputs)}
-    by_id = {each.id: each for each in outputs}
+
+def _with_inferred_seqs(inputs: list[Event], desk_outputs: list[Event], last_seq: int) -> Iterator[Event]:
+    """Yield inputs with the journal `seq`, up to `last_seq`, that the desk's outputs reveal for them."""
+    outputs = sorted((output for output in desk_outputs if output.seq <= last_seq), key=attrgetter("seq"))
+    first_output_by_cause = {output.cause: output for output in reversed(outputs)}
+    output_by_id = {output.id: output for output in outputs}
+
     for event in inputs:
-        if result := results.get(event.id):
+        # An output has the `seq` of the input that caused it.
+        result = first_output_by_cause.get(event.id)
+        if result is not None:
             yield replace(event, book=result.book, seq=result.seq, observed_at=result.observed_at)
-        elif outputs and isinstance(event, _PLACED_BY_TIME) and not isinstance(event, OrderFilled):
-            before = outputs[max(0, bisect_right(outputs, event.observed_at, key=attrgetter("observed_at")) - 1)]
-            if isinstance(event, OrderAnswer):
-                before = max(before, by_id.get(event.order, before), key=attrgetter("seq"))
-            yield replace(event, seq=min(before.seq + 1, last), observed_at=before.observed_at)
+            continue
+
+        # A command or a fill always causes an output, so the desk never saw one without.
+        may_cause_no_output = isinstance(event, _ORDERED_BY_TIME) and not isinstance(event, OrderFilled)
+        if not (outputs and may_cause_no_output):
+            continue
+
+        # The venue's other answers go behind the last output before their time, but never before their order.
+        earlier_count = bisect_right(outputs, event.observed_at, key=attrgetter("observed_at"))
+        previous = outputs[max(0, earlier_count - 1)]
+        if isinstance(event, OrderAnswer):
+            order = output_by_id.get(event.order)
+            if order is not None and order.seq > previous.seq:
+                previous = order
+        yield replace(event, seq=min(previous.seq + 1, last_seq), observed_at=previous.observed_at)

@@ -12,43 +12,52 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
 
-CLOSED_NS = 4 * NS_PER_DAY
-"""Longest time for which a market that is not always open may be closed."""
-ROUND_THE_CLOCK = 365
-SHORT_GAP = 5
-"""Number of bars that may always be missing between history and the start of an own rule."""
+MAX_MARKET_CLOSURE_NS = 4 * NS_PER_DAY
+"""The longest time for which a market that is not always open may be closed."""
+ALWAYS_OPEN_DAYS_PER_YEAR = 365
+MIN_ALLOWED_GAP_BARS = 5
+"""The number of bars that may always be missing between the history and the start of a Python strategy."""
 
 
 def histories(
-    archive: Place, book: Book, now: int, operator: str, kind: type[WarmUpBuilder | LiveHistory] = WarmUpBuilder
+    archive: Place, book: Book, now: int, operator: str, builder_type: type[WarmUpBuilder | LiveHistory] = WarmUpBuilder
 ) -> list[HistoryGiven]:
     """Read the bars before `now` that warm up a live book's indicators, and return one event per instrument with bars.
 
-    `operator` is recorded as their sender. The default `kind` runs the book's Python files here, which is only safe for
-    a book that the user has named. Raises ArchiveError if the archive or lake has none of the instruments, or if its
-    last bars are too old for useful averages.
+    `operator` is recorded as their sender. The default builder runs the book's Python files here, which is only safe
+    for a book that the user has named. Raises ArchiveError if the archive or lake has none of the instruments, or if
+    its last bars are too old for useful averages.
     """
-    history = kind(book)
-    interval_ns = book.features.bar_s * NS_PER_S
-    needed = history.needed
-    gap = max(needed // 10, SHORT_GAP) if book.strategy.code else needed  # a window would hide a longer gap
-    first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span
-    allowed = gap * interval_ns + (0 if book.periods_per_year >= ROUND_THE_CLOCK else CLOSED_NS)
-    if now - last > allowed:
+    builder = builder_type(book)
+    bar_ns = book.features.bar_s * NS_PER_S
+    first_at, last_at = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span
+    if now - last_at > _max_gap_ns(book, builder.needed):
         raise ArchiveError(
-            f"{archive}: ends at {formats.moment(last)} UTC, too long ago for averages of {needed:,} bars; update it"
-            " with `quorum data download`, or use a lake that is still being written"
+            f"{archive}: ends at {formats.moment(last_at)} UTC, too long ago for averages of {builder.needed:,} bars;"
+            " update it with `quorum data download`, or use a lake that is still being written"
         )
-    length = history.wanted * interval_ns
+
+    # Markets close and data has gaps, so the period is doubled until it has enough bars or covers the whole archive.
+    lookback_ns = builder.wanted * bar_ns
     while True:
-        since = max(1, last - length)
-        source = open_archive(archive, book, since, now, named_at=now)
-        found = bar_tables(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
-        if length >= last - first or all(len(bars) >= history.wanted for bars in found):
+        source = open_archive(archive, book, max(1, last_at - lookback_ns), now, named_at=now)
+        tables = bar_tables(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
+        if lookback_ns >= last_at - first_at or all(len(bars) >= builder.wanted for bars in tables):
             break
-        length *= 2
+        lookback_ns *= 2
+
     actions = confirmed(source.corporate_actions(), now)
     try:
-        return history.events(found, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, actions)
+        return builder.events(tables, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, actions)
     except ValueError as error:
         raise ArchiveError(f"{archive}: an indicator of {book.name} fails on this history: {error}") from None
+
+
+def _max_gap_ns(book: Book, warm_up_bar_count: int) -> int:
+    """Return how long before a book's start its warm-up history may end."""
+    # A Python strategy reads windows of bars, in which it could not see a gap, so it is allowed only a short one.
+    gap_bars = max(warm_up_bar_count // 10, MIN_ALLOWED_GAP_BARS) if book.strategy.code else warm_up_bar_count
+
+    is_always_open = book.periods_per_year >= ALWAYS_OPEN_DAYS_PER_YEAR
+    closure_ns = 0 if is_always_open else MAX_MARKET_CLOSURE_NS
+    return gap_bars * book.features.bar_s * NS_PER_S + closure_ns

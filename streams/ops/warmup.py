@@ -19,7 +19,7 @@ class WarmUpSender(WorkerService):
     """Sends each book the historical bars on which its indicators warm up. A book that already has them keeps them."""
 
     def __init__(self, event_log: EventLog, histories: Callable[[], Iterable[HistoryGiven]]) -> None:
-        """`histories` reads them from an archive or a venue, and is called when the part runs."""
+        """`histories` reads them from an archive or a venue, and is called when the service runs."""
         self._event_log = event_log
         self._histories = histories
 
@@ -32,9 +32,12 @@ class WarmUpSender(WorkerService):
     def _send(self, history: HistoryGiven) -> Turns:
         """Send a history once its book has started, and repeat this until the journal contains it."""
         while True:
-            if any(self._event_log.newest(BOOKS, history.key)):
+            has_book_started = any(self._event_log.newest(BOOKS, history.key))
+            if has_book_started:
                 outcome = command(self._event_log, history, WAIT_S)
-                if outcome.seq or reason_class(outcome.refused) == DUPLICATE:
+
+                # A refusal as a duplicate means that an earlier try has reached the journal.
+                if outcome.seq > 0 or reason_class(outcome.refused) == DUPLICATE:
                     fields = {"book": history.key, "instrument": history.instrument, "bars": len(history.bars)}
                     log.info("history given", extra=fields)
                     return

@@ -53,13 +53,13 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
 
     # The stop follows the best price since the last decision, even if the price has fallen back since.
     current = _position_view(desk, instrument, trade, exit_state)
-    best_price = following.best_price(desk, instrument, trade)
+    best_price = following.best_price(desk.book.exits, instrument, trade)
     if best_price is not None:
         at_best_price = current._replace(price=trade.side * exact(best_price) or exit_state.first_price)
         current = current._replace(stop=_tighten_stop(desk, trade, at_best_price))
 
     # A rule closes the position only at the last price. Without one, NaN reaches no level, and only the time counts.
-    last_price = following.last_price(desk, instrument, trade)
+    last_price = following.last_price(desk.book.exits, instrument, trade)
     signed_price = nan if last_price is None else trade.side * last_price
     for move in reversed(_requested_moves(desk, current)):  # the last rule wins a tie
         if isinstance(move, Close) and (signed_price >= float(move.at_or_above) or move.due <= desk.now):
@@ -92,7 +92,7 @@ def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_s
     side = trade.side
     spec = instrument.spec
     stop = tighter_stop(side, trade.stop, trade.widest_stop)
-    last_price = following.last_price(desk, instrument, trade)
+    last_price = following.last_price(desk.book.exits, instrument, trade)
 
     # The position breaks even where its exit, less that exit's costs, repays its entry with that entry's costs. Both
     # costs are shares of the price, signed by the side. The cap of 50 % keeps the result finite.
@@ -132,7 +132,7 @@ def _watch_next_move(desk: Desk, instrument: InstrumentState, view: OpenPosition
     signed_level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
     just_before = nextafter(signed_level, -inf)  # the level itself must cause a decision too
     side = view.position.side
-    following.watch_gain(desk, instrument, side, side * just_before)
+    following.watch_gain(desk.book.exits, instrument, side, side * just_before)
 
     close_times = (move.due for move in moves if isinstance(move, Close))
     agenda.set_timer(desk, min(close_times, default=NEVER), instrument)

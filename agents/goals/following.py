@@ -11,38 +11,41 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.ledger.money import exact, plain, to_tick
 from quorum.market.frame import BAR
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import Trail
 
 
-def follows_ticks(desk: Desk) -> bool:
+def follows_ticks(settings: ExitSettings) -> bool:
     """Return whether trailing stops and other exit rules react to every tick, and not only to the closes of bars."""
-    return desk.book.exits.follow == "ticks"
+    return settings.follow == "ticks"
 
 
-def last_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float | None:
+def last_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the latest price for exit rules: the last close, or the last tick with `exits.follow: ticks`.
 
     Return None if there has been no such price since the position opened, or since a split.
     """
     market = instrument.market
-    if follows_ticks(desk):
-        price, priced_at = market.price, market.priced_at
+    if follows_ticks(settings):
+        price = market.price
+        priced_at = market.priced_at
     else:
-        price, priced_at = market.close, market.closed_at
+        price = market.close
+        priced_at = market.closed_at
     split_at = market.actions.get("split", 0)
     return price if priced_at >= trade.opened_at and priced_at > split_at else None
 
 
-def best_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float | None:
+def best_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the most favorable price since the trailing stop was last updated, or None if there has been none."""
-    return _better_price(trade.side, trade.best_price, last_price(desk, instrument, trade))
+    return _better_price(trade.side, trade.best_price, last_price(settings, instrument, trade))
 
 
 def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Record the most favorable price of the latest market event, so that a trailing stop cannot miss it."""
-    trade.best_price = best_price(desk, instrument, trade)
+    trade.best_price = best_price(desk.book.exits, instrument, trade)
     row = instrument.market.row
-    if not (follows_ticks(desk) and row and row[0] == BAR):
+    if not (follows_ticks(desk.book.exits) and row and row[0] == BAR):
         return
 
     # A book that follows ticks has got a bar. Its high or low stands in for them, if the position was open for at least
@@ -61,13 +64,13 @@ def _better_price(side: int, one: float | None, other: float | None) -> float | 
     return other if other is not None and side * other > side * one else one
 
 
-def watch_gain(desk: Desk, instrument: InstrumentState, side: int, level: float) -> None:
+def watch_gain(settings: ExitSettings, instrument: InstrumentState, side: int, level: float) -> None:
     """Ask for a decision, which runs the exit rules, when the price passes `level` in the position's favor."""
     market = instrument.market
-    if not follows_ticks(desk) and side * market.price > side * level:
+    if not follows_ticks(settings) and side * market.price > side * level:
         # A tick is already beyond the level, but only closes count. Watching the level would decide on every tick.
         instrument.watch_next_close()
-    elif follows_ticks(desk) and market.row and market.row[0] == BAR:
+    elif follows_ticks(settings) and market.row and market.row[0] == BAR:
         # The prices come as bars, and the next one may pass the level with its high or low, yet close short of it.
         instrument.watch_next_price()
     elif side > 0:

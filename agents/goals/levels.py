@@ -273,13 +273,13 @@ def _trail_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Let the stop trail the best price by `trail_pct`, and ask for a decision at the price that would move it next."""
     side = trade.side
     tick = instrument.spec.at(desk.now).tick_size
-    best_price = following.best_price(desk, instrument, trade)
+    best_price = following.best_price(desk.book.exits, instrument, trade)
     price = exact(instrument.market.price if best_price is None else best_price)
     stop_ratio = 1 - side * exact(trade.trail_pct) / 100  # a price times this is its stop
 
     # A stop that follows ticks moves in larger steps, or its updates would flood the venue.
     min_move = price_step(price, tick)
-    if following.follows_ticks(desk):
+    if following.follows_ticks(desk.book.exits):
         min_move = max(min_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
 
     # The first stop is set at once. Later ones must be at least `min_move` tighter.
@@ -291,7 +291,7 @@ def _trail_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
 
     # The decision comes half a step early, so that the rounding of floats cannot miss the next move.
     next_move_price = float((stop + side * min_move / 2) / stop_ratio)
-    following.watch_gain(desk, instrument, side, next_move_price)
+    following.watch_gain(desk.book.exits, instrument, side, next_move_price)
 
 
 def _warn_of_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:

@@ -240,7 +240,7 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
 
     # `execution.style` had made it a limit order. The leg settles for what that has filled, or else tries again after
     # any bar that ends later than the last closed one.
-    elif is_ended_by_venue and styles.applies_to(desk, instrument, leg):
+    elif is_ended_by_venue and styles.applies_to(desk.book, instrument.goal, leg):
         if entry.has_filled and quantity:
             fix_entry_quantity(instrument, leg, min(leg.quantity, quantity))
         else:

@@ -243,7 +243,7 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
 
 def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the models' vote, instead of the strategy, sets an instrument's position."""
-    vote = votes.current_vote(desk, instrument)
+    vote = votes.current_vote(instrument.signal, desk.now)
     settings = desk.book.strategy
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory":
         return False
@@ -267,7 +267,7 @@ def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
     # No vote applies to a manual trade. Of a routed symbol's listings, it applies only to the one that trades.
     if instrument.goal.is_manual or instrument is not instrument.routed_listing:
         return
-    vote = votes.current_vote(desk, instrument)
+    vote = votes.current_vote(instrument.signal, desk.now)
     has_strategy = desk.book.strategy.rule != "none"
 
     # An override lasts as long as its vote. Without a strategy, the position stays until the next vote.

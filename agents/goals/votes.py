@@ -13,7 +13,7 @@ from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import OpenQuestion, Voting
-from quorum.agents.state.goals import TradeReason
+from quorum.agents.state.goals import LatestSignals, TradeReason
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -23,10 +23,9 @@ from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import QuestionAsked
 
 
-def current_vote(desk: Desk, instrument: InstrumentState) -> ConsensusReached | None:
+def current_vote(signal: LatestSignals, now: int) -> ConsensusReached | None:
     """Return the models' latest vote on an instrument; None if there is none, or if it has expired."""
-    signal = instrument.signal
-    return signal.vote if desk.now < signal.vote_ends_at else None
+    return signal.vote if now < signal.vote_ends_at else None
 
 
 def reason_of(vote: ConsensusReached) -> TradeReason:
@@ -37,7 +36,7 @@ def reason_of(vote: ConsensusReached) -> TradeReason:
 
 def supporting_vote(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
     """Return the current vote if it is for this side and may affect the entry's size and levels; otherwise None."""
-    vote = current_vote(desk, instrument)
+    vote = current_vote(instrument.signal, desk.now)
     if vote is None or SIDES[vote.action] != side:
         return None
 
@@ -66,7 +65,7 @@ def _needs_support(book: Book) -> bool:
 
 def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote forbids entries on this side, which also cancels working ones."""
-    vote = current_vote(desk, instrument)
+    vote = current_vote(instrument.signal, desk.now)
     if vote is None or instrument.goal.is_manual:
         return False
     if SIDES[vote.action] == -side:
@@ -89,7 +88,7 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
         return not vetoes(desk, instrument, side)
 
     # The vote must be for this side, and the side must not have been given up since that vote, as after a stop.
-    vote = current_vote(desk, instrument)
+    vote = current_vote(instrument.signal, desk.now)
     return vote is not None and SIDES[vote.action] == side and side != instrument.signal.locked_side
 
 

@@ -53,7 +53,7 @@ def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situati
     texts = newest_texts(desk, name)
     text_count, sentiment = count_and_mean_sentiment(desk, name)
 
-    consensus = current_vote(desk, instrument)
+    consensus = current_vote(instrument.signal, desk.now)
     votes = consensus.votes if consensus else ()
     models_in_favor = sorted(vote.model for vote in votes if SIDES[vote.action] == side)
 

@@ -53,7 +53,7 @@ def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, en
 
     # `trails` tell a simulated venue how to move the stop within a bar. Only `exits.follow: ticks` uses them.
     lot.trails = ()
-    if follows_ticks(desk):
+    if follows_ticks(desk.book.exits):
         atr = trade.exit_state.atr if trade.exit_state else ZERO
         lot.trails = trailing_distances(desk, instrument, trade.trail_pct, atr)
 

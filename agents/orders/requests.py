@@ -89,7 +89,7 @@ def _new_lot(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     lot = Lot(entry.params.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
     # A stop that trails the ticks is moved by the venue, so it must know its distance from the start.
-    if following.follows_ticks(desk):
+    if following.follows_ticks(desk.book.exits):
         levels = instrument.goal.levels if entry.leg is instrument.goal.market_leg else entry.leg.levels
         trail_pct = levels.trail_pct if levels else None
         lot.trails = following.trailing_distances(desk, instrument, trail_pct, measured_atr(desk, instrument))

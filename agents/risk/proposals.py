@@ -80,7 +80,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
 def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
     """Return the reasons of the target and the vote behind an entry, as one text."""
     goal = instrument.goal
-    vote = votes.current_vote(desk, instrument) if desk.has_voters else None
+    vote = votes.current_vote(instrument.signal, desk.now) if desk.has_voters else None
 
     # A manual trade owes nothing to the vote, and a goal that comes from the vote already has its reason.
     if vote is None or goal.is_manual or goal.source == "vote":
@@ -98,7 +98,7 @@ def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
     """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
     if instrument.goal.is_manual:
         return ""
-    if vote := votes.current_vote(desk, instrument):
+    if vote := votes.current_vote(instrument.signal, desk.now):
         return vote.id
     return instrument.signal.latest_target.vote_id if instrument.signal.latest_target else ""
 

@@ -168,7 +168,7 @@ def test_a_vote_that_turns_against_a_working_entry_cancels_it_and_exits(action: 
 
 
 def with_votes(scene: Scene) -> list[str]:
-    return [each.name for each in scene.desk.instrument_list if current_vote(scene.desk, each)]
+    return [each.name for each in scene.desk.instrument_list if current_vote(each.signal, scene.desk.now)]
 
 
 def test_a_bias_expires_unless_a_vote_renews_it() -> None:

@@ -104,11 +104,11 @@ class KafkaLog(EventLog):
         try:
             self.publisher().publish([command])
         except UnconfirmedError as error:
-            return CommandOutcome(unknown=str(error))
+            return CommandOutcome(watch_error=str(error))
         try:
             return self._await_outcome(command, ends, until)
         except self.errors as error:
-            return CommandOutcome(unknown=str(error))
+            return CommandOutcome(watch_error=str(error))
 
     def _await_outcome(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
         """Read the journal and the dead letters from the offsets `starts`, and return the outcome of a command.
@@ -124,7 +124,7 @@ class KafkaLog(EventLog):
                         outcome = _outcome_if_refused(message, command.id)
                     if outcome:
                         return outcome
-        return CommandOutcome(blocked=why_commands_wait(self.kafka))
+        return CommandOutcome(blocked_reason=why_commands_wait(self.kafka))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
@@ -324,5 +324,5 @@ def _outcome_if_refused(message: Message, command_id: str) -> CommandOutcome | N
     letter = read_trusted(message, RecordRefused)
     # A dead letter's key is the refused event's id, cut to 100 characters.
     if letter is not None and letter.key == command_id[:100] and letter.position.startswith(f"{CONTROL}/"):
-        return CommandOutcome(refused=letter.reason)
+        return CommandOutcome(refusal=letter.reason)
     return None

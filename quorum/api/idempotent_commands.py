@@ -87,7 +87,7 @@ class Commander:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
             wait_s = 0
         outcome = await self._follow(event_log, caller, event, earlier, wait_s)
-        if not outcome.seq and reason_class(outcome.refused) in (DUPLICATE, "conflict"):
+        if not outcome.seq and reason_class(outcome.refusal) in (DUPLICATE, "conflict"):
             await self._sources.until(entry, wait_s)  # the first attempt is in the journal, but may not be read yet
             earlier = entry()
             outcome = await self._follow(event_log, caller, event, earlier, wait_s) if earlier else CommandOutcome()

@@ -42,10 +42,10 @@ def running_book(name: str) -> Book:
 
 def running_desk(name: str) -> Desk | None:
     """Return a running book's present state; None if it has not started. Raises QuorumError like `running_book`."""
-    from quorum.streams.ops.changes import present_state
+    from quorum.streams.ops.changes import restore_runner
 
     running_book(name)
-    return present_state(log_of(name), name).running.desk
+    return restore_runner(log_of(name), name).running.desk
 
 
 def command_of(verb: str, book: str, operator: str, subject: str = "", /, **fields: object) -> Command:

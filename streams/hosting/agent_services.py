@@ -13,7 +13,7 @@ from quorum.streams.agents import build_bars, measure_sentiment
 from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.app import create_app
-from quorum.streams.ops.status import about_prices
+from quorum.streams.ops.status import describe_missing_prices
 from quorum.streams.supervisor.restart_loop import Turns
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.faust.running import FaustService
@@ -57,7 +57,7 @@ class DeskService(FaustService):
             if partition is None:
                 continue
             for book, value in partition.books_without_prices.copy().items():  # the desk's thread changes the original
-                descriptions.append(f"{book}: {about_prices(value)}")
+                descriptions.append(f"{book}: {describe_missing_prices(value)}")
         return "; ".join(descriptions)
 
     def restart(self, reason: str) -> None:

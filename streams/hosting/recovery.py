@@ -6,7 +6,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.streams.event_log import EventLog
-from quorum.streams.ops.changes import Start, present_state, start_of
+from quorum.streams.ops.changes import Start, restore_runner, start_of
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.workers.sequencer.registry import Registry
 
@@ -18,7 +18,9 @@ def lost_books(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
         return []
     with event_log.watcher({topic: NEWEST[topic] for topic in (BOOKS, PROGRESS)}) as watcher:
         return [
-            view.book for view in watcher.overview.in_order() if view.book in unregistered and view.has_lost_settings
+            view.book
+            for view in watcher.overview.sorted_views()
+            if view.book in unregistered and view.has_lost_settings
         ]
 
 
@@ -38,7 +40,7 @@ def _start_from_journal(event_log: EventLog, file: Book) -> Start:
 
     The file changes none of them: without the topic `books`, its edits cannot be told from values since replaced.
     """
-    runner = present_state(event_log, file.name)
+    runner = restore_runner(event_log, file.name)
     if runner.failure or not runner.seq:
         raise BookError(
             f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"

@@ -24,14 +24,14 @@ from quorum.schemas.events.execution import OrderAccepted, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
 
-OLD_NS = 10 * NS_PER_S
+MAX_RECORD_AGE_NS = 10 * NS_PER_S
 """The age above which a book's last journal record counts as old.
 
 Clock events come every second, so such a book has no worker, or its desk is behind.
 """
 ASSUME_PROCESSED_AFTER_NS = NS_PER_MIN
 """A command is assumed to be processed once the desk's time is this far past the command's."""
-SILENT_NS = 30 * NS_PER_S
+MAX_EXECUTOR_SILENCE_NS = 30 * NS_PER_S
 """The age of an executor's last report above which the executor counts as missing."""
 CHECK_EXECUTOR_ADVICE = "read its log, and check the position at the venue"
 UNANSWERED_ORDER_TEXT = f"has not answered an order; {CHECK_EXECUTOR_ADVICE}"
@@ -97,9 +97,9 @@ class BookView(msgspec.Struct, kw_only=True):
     """The number of working orders in the progress report."""
     valuation: BookValue | None = None
     """The book's equity and position values in the progress report."""
-    manual: tuple[str, ...] = ()
+    manual_instruments: tuple[str, ...] = ()
     """The instruments that the strategy leaves alone because of a manual trade."""
-    locked: tuple[str, ...] = ()
+    locked_instruments: tuple[str, ...] = ()
     """The instruments in which the book awaits a new signal."""
     last_position_change_seq: int = 0
     """The journal record that caused the newest change of a position."""
@@ -107,13 +107,13 @@ class BookView(msgspec.Struct, kw_only=True):
     """The newest change of each instrument's position, even if that has closed it."""
     journal_seq: int | None = None
     """The last record of the book's journal."""
-    journal_at: int = 0
+    journal_written_at: int = 0
     """When the last record of the book's journal partition was written."""
-    entry_at: int = 0
+    desk_time: int = 0
     """The desk's time: when the last record that it has processed was observed."""
-    asked: set[str] = set()
+    confirmation_ids: set[str] = set()
     """The ids of all requests for a confirmation, including those that were decided."""
-    requests: set[str] = set()
+    manual_trade_ids: set[str] = set()
     """The ids of the requests for manual trades, finished or not."""
     bars_needed: int = 0
     """The number of bars that must still close before the book's rule can decide."""
@@ -201,22 +201,22 @@ class BookView(msgspec.Struct, kw_only=True):
             return "unknown"
         return self.configured_money
 
-    def venue_problems(self, now: int, *, differences: bool = True, with_entry_bans: bool = True) -> Iterator[str]:
+    def venue_problems(self, now: int, *, with_mismatches: bool = True, with_entry_bans: bool = True) -> Iterator[str]:
         """Yield a message for each reason why the book's orders are not executed at `now`, such as a silent executor.
 
-        `differences=False` leaves out executors that report a mismatch with their account.
+        `with_mismatches=False` leaves out executors that report a mismatch with their account.
         `with_entry_bans=False` leaves out those whose problem blocks only entries.
         """
-        unanswered_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
+        unanswered_ns = self.desk_time - self.unanswered_since if self.unanswered_since else 0
         has_own_executor_account = self.accounts != self.quorum_executor_venues
         has_own_executor = has_own_executor_account or (self.has_other_executor and not self.accounts)
         paper_round_trip_ns = 2 * self.simulated_latency_ns
 
-        if has_own_executor and unanswered_ns > OLD_NS:
+        if has_own_executor and unanswered_ns > MAX_RECORD_AGE_NS:
             yield f"your executor {UNANSWERED_ORDER_TEXT}"
-        elif not self.accounts and unanswered_ns > OLD_NS + paper_round_trip_ns:
+        elif not self.accounts and unanswered_ns > MAX_RECORD_AGE_NS + paper_round_trip_ns:
             yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
-        elif unanswered_ns > SILENT_NS and not any(self._quorum_executor_problems(now)):
+        elif unanswered_ns > MAX_EXECUTOR_SILENCE_NS and not any(self._quorum_executor_problems(now)):
             # Quorum's executor gets more time, because it may wait for the venue at first.
             yield f"the executor {UNANSWERED_ORDER_TEXT}"
         elif self.stalled:
@@ -224,19 +224,19 @@ class BookView(msgspec.Struct, kw_only=True):
             instruments = ", ".join(self.stalled)
             yield f"{executor} has not ended an order in {instruments} that was due; {CHECK_EXECUTOR_ADVICE}"
 
-        yield from self._quorum_executor_problems(now, differences=differences, with_entry_bans=with_entry_bans)
+        yield from self._quorum_executor_problems(now, with_mismatches=with_mismatches, with_entry_bans=with_entry_bans)
 
     def _quorum_executor_problems(
-        self, now: int, *, differences: bool = True, with_entry_bans: bool = True
+        self, now: int, *, with_mismatches: bool = True, with_entry_bans: bool = True
     ) -> Iterator[str]:
         """Yield a message for each venue at which Quorum's executor is silent or reports a problem."""
         for venue in self.quorum_executor_venues:
             report = self.executors.get(venue)
-            if report is None or now - report.observed_at > SILENT_NS:
+            if report is None or now - report.observed_at > MAX_EXECUTOR_SILENCE_NS:
                 yield f"no executor reports from {venue}; run `quorum ops worker executor BOOK.yaml --venue {venue}`"
                 continue
 
-            is_omitted_mismatch = report.has_difference and not differences
+            is_omitted_mismatch = report.has_difference and not with_mismatches
             is_omitted_entry_ban = report.only_bans_entries and not with_entry_bans
             if report.problem and not (is_omitted_mismatch or is_omitted_entry_ban):
                 yield f"executor at {venue}: {report.problem}"
@@ -260,11 +260,11 @@ class BookView(msgspec.Struct, kw_only=True):
         return add(recorded_cash, net_deposits)
 
     @property
-    def mark(self) -> EquityPoint | None:
+    def equity_mark(self) -> EquityPoint | None:
         """Return equity and profit at the desk's latest prices, or else the last equity sample; None without either."""
         if self.valuation is None:
             return self.projection.mark
-        return EquityPoint(self.entry_at, self.valuation.equity, self.valuation.profit)
+        return EquityPoint(self.desk_time, self.valuation.equity, self.valuation.profit)
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return the profit since midnight UTC.
@@ -278,9 +278,9 @@ class BookView(msgspec.Struct, kw_only=True):
             return None
 
         has_reached_today = self.projection.day == now // NS_PER_DAY
-        if self.mark is None or not has_reached_today:
+        if self.equity_mark is None or not has_reached_today:
             return None
-        return self.projection.profit_today(self.mark.profit)
+        return self.projection.profit_today(self.equity_mark.profit)
 
     def matches_checksum(self, positions: Iterable[Decimal]) -> bool:
         """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""
@@ -288,7 +288,7 @@ class BookView(msgspec.Struct, kw_only=True):
         return self.reported_gross_quantity in (None, gross_quantity)
 
     @property
-    def working_orders(self) -> int:
+    def working_order_count(self) -> int:
         """Return the number of working orders, including those that only the desk still knows."""
         return max(self.reported_order_count, len(self.projection.orders))
 
@@ -319,12 +319,12 @@ class BookView(msgspec.Struct, kw_only=True):
         return is_newer_than_checksum or self.matches_checksum(self.positions.values())
 
     @property
-    def projects_positions(self) -> bool:
+    def projection_has_all_positions(self) -> bool:
         """Return whether `positions` is reliable and equals the positions in `projection`."""
         return self.knows_positions and self.positions == self._projected_positions
 
     @property
-    def doubts(self) -> list[str]:
+    def unbooked_positions(self) -> list[str]:
         """Describe each position that a venue may have because of fills that the desk did not book.
 
         Only an own executor's accounts are in doubt: Quorum's executor reads its account itself, and a paper account
@@ -372,12 +372,12 @@ class BookView(msgspec.Struct, kw_only=True):
         return max(0, self.journal_seq - self.seq)
 
     @property
-    def stopped(self) -> str:
+    def stop_reason(self) -> str:
         """Return why the desk has stopped the book; empty if it has not."""
         return self.projection.failure(self._processed_seq)
 
     @property
-    def command(self) -> str:
+    def commanded_status(self) -> str:
         """Return "paused", "closing" or "killed" if the desk has processed such a command that still holds; else ""."""
         return self._projection_with_commands().halt_status or ""
 
@@ -411,7 +411,7 @@ class BookView(msgspec.Struct, kw_only=True):
             return True
 
         # The alert that answered it may be too old to be read, so the desk's time decides.
-        is_desk_long_past = self.entry_at > command.observed_at + ASSUME_PROCESSED_AFTER_NS
+        is_desk_long_past = self.desk_time > command.observed_at + ASSUME_PROCESSED_AFTER_NS
         return is_desk_long_past and command.id not in self.sequencer_refused_ids
 
     # The overall state
@@ -427,8 +427,8 @@ class BookView(msgspec.Struct, kw_only=True):
             return projected_status
 
         # Clock events come every second. If the desk's time is old although it has no backlog, nobody writes them.
-        is_desk_time_old = now - self.entry_at > OLD_NS
-        is_journal_silent = now - self.journal_at > OLD_NS
+        is_desk_time_old = now - self.desk_time > MAX_RECORD_AGE_NS
+        is_journal_silent = now - self.journal_written_at > MAX_RECORD_AGE_NS
         if self.is_down or is_journal_silent or (is_desk_time_old and self.lag == 0):
             return "no worker"
         if is_desk_time_old:
@@ -441,7 +441,9 @@ class BookView(msgspec.Struct, kw_only=True):
         """Return the status that the events show, corrected by the desk's progress report and the prices' age."""
         # A kill is complete only once the desk itself is known to have no order and no position.
         may_have_exposure = (
-            self.reported_order_count > 0 or bool(self.reported_positions or self.doubts) or not self.knows_positions
+            self.reported_order_count > 0
+            or bool(self.reported_positions or self.unbooked_positions)
+            or not self.knows_positions
         )
         if projected_status == "killed" and may_have_exposure:
             return "closing"
@@ -450,10 +452,10 @@ class BookView(msgspec.Struct, kw_only=True):
 
         if self.halts:  # the event that tripped the breaker may be too old to be read
             return "halted"
-        return "stale prices" if self.held_back else price_state(self.valuation)
+        return "stale prices" if self.withheld_price_reasons else price_state(self.valuation)
 
     @property
-    def held_back(self) -> list[str]:
+    def withheld_price_reasons(self) -> list[str]:
         """Return the texts of the alerts with which feeds say that they withhold prices, where that still applies."""
         # A valuation has a price time for each position or, if the book is flat, only the oldest of all instruments.
         priced_at: dict[str, int] = {}
@@ -468,7 +470,7 @@ class BookView(msgspec.Struct, kw_only=True):
             # A feed announces the end of a hold with severity "info". One that was restarted does not, so a later price
             # or a day's wait ends the hold too.
             has_later_price = alert.observed_at < priced_at.get(instrument, default_priced_at)
-            has_expired = alert.observed_at < self.entry_at - NS_PER_DAY
+            has_expired = alert.observed_at < self.desk_time - NS_PER_DAY
             has_ended = alert.severity == "info" or has_later_price or has_expired
             if instrument in self.instruments and not has_ended:
                 reasons.append(alert.text)
@@ -477,7 +479,7 @@ class BookView(msgspec.Struct, kw_only=True):
     @property
     def current_alert(self) -> AlertRaised | ProcessingFailed | None:
         """Return the alert to show to an operator, which is usually the newest."""
-        if self.stopped:
+        if self.stop_reason:
             return self.last_alert
 
         # While a breaker waits for an operator, routine alerts must not hide a critical one since it tripped.
@@ -491,16 +493,16 @@ class BookView(msgspec.Struct, kw_only=True):
 
     # What waits for a person
 
-    def waiting(self, now: int) -> list[ConfirmationRequested]:
+    def open_confirmations(self, now: int) -> list[ConfirmationRequested]:
         """Return the trades that a person may confirm at `now`, oldest first."""
         return [request for request in self.projection.confirmations.values() if request.expires_at > now]
 
-    def to_review(self, now: int) -> list[NewsFlagged]:
+    def texts_to_review(self, now: int) -> list[NewsFlagged]:
         """Return the texts that a person may accept at `now`, oldest first."""
         return [text for text in self.projection.flagged.values() if text.expires_at >= now]
 
 
-def trade_of(request: ConfirmationRequested) -> str:
+def describe_trade(request: ConfirmationRequested) -> str:
     """Describe the trade that a person is asked to confirm, with every order that it would send."""
     trade = f"{request.side} {request.quantity:f} {request.instrument}"
     if request.target:

@@ -13,7 +13,7 @@ from quorum.strategies.host.strategy import StrategyHost, rebalances
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import live
 from quorum.streams.event_log import EventLog
-from quorum.streams.ops.changes import present_state
+from quorum.streams.ops.changes import restore_runner
 from quorum.streams.workers.sequencer.registry import Registry
 
 MAX_SETTING_CHARS = 80
@@ -33,7 +33,7 @@ def changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
                 yield f"{book.name}: {path}"
 
 
-def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
+def change_effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
     changed_settings = list(differences(before, after))
     if not changed_settings:
@@ -45,7 +45,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
 
     # The other effects depend on the book's positions and orders, so its desk is rebuilt from the log.
     try:
-        runner = present_state(event_log, before.name)
+        runner = restore_runner(event_log, before.name)
     except BookError as error:
         yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
         return

@@ -24,7 +24,7 @@ from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 from quorum.user_code.trust import may_run_live
 
 
-def present_state(event_log: EventLog, name: str) -> BookRunner:
+def restore_runner(event_log: EventLog, name: str) -> BookRunner:
     """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing."""
     runner = BookRunner(name)
     for records in event_log.journal(name, runner):

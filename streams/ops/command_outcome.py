@@ -42,9 +42,9 @@ class CommandOutcome(msgspec.Struct, frozen=True):
 
     seq: int = 0
     """Number of the command's journal record; 0 if no sequencer has processed the command."""
-    refused: str = ""
+    refusal: str = ""
     """Why the sequencer, the desk or risk has refused the command; empty if none has."""
-    taken_seq: int = 0
+    processed_seq: int = 0
     """Last journal record that the desk has processed."""
     stop_reason: str = ""
     """Why the desk processes no records; empty if it does."""
@@ -54,15 +54,15 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     """What the venue may hold after a kill because of fills that were not booked. No order of the book closes that."""
     owner_holdings: tuple[str, ...] = ()
     """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
-    decided: str = ""
+    decision_text: str = ""
     """The risk decision on a manual trade, in words: what was approved, or that it needs confirmation or no order."""
     is_undecided: bool = False
     """Whether a manual trade still awaits the risk checks, which run at the next tick when the book is up to date."""
     venue_problems: tuple[str, ...] = ()
     """What keeps the book's executors from closing what is `still_open`."""
-    unknown: str = ""
+    watch_error: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
-    blocked: str = ""
+    blocked_reason: str = ""
     """What keeps sequencers from reading the command, and the remedy."""
 
     def with_decisions(self, command: Command, decisions: Iterable[Event]) -> CommandOutcome:
@@ -86,23 +86,23 @@ class CommandOutcome(msgspec.Struct, frozen=True):
                 rejection = f"risk {verb} the trade: {because(decision.reason, decision.limit)}"
 
         if not approval_by_id:
-            return msgspec.structs.replace(self, refused=rejection, is_undecided=not rejection)
+            return msgspec.structs.replace(self, refusal=rejection, is_undecided=not rejection)
 
         # One half of a reversal may be rejected. The other still trades, so the command does not count as refused.
         sentences = list(approval_by_id.values())
         if rejection:
             sentences.append(rejection)
-        return msgspec.structs.replace(self, decided="; ".join(sentences))
+        return msgspec.structs.replace(self, decision_text="; ".join(sentences))
 
     @property
     def is_processed(self) -> bool:
         """Return whether the desk has processed the command."""
-        return 0 < self.seq <= self.taken_seq
+        return 0 < self.seq <= self.processed_seq
 
     @property
     def status(self) -> Status:
         """Return the last stage that the command has reached."""
-        if self.refused:
+        if self.refusal:
             return "refused"
         if self.is_undecided or not self.is_processed:
             return "journaled" if self.seq > 0 else "sent"
@@ -122,15 +122,15 @@ class CommandOutcome(msgspec.Struct, frozen=True):
 
         match self.status:
             case "refused":
-                return f"{subject} was refused: {self.refused}"
-            case _ if self.unknown:
+                return f"{subject} was refused: {self.refusal}"
+            case _ if self.watch_error:
                 return (
                     f"{subject} was sent (id {command.id}) and may have taken effect, so look at the venue before"
-                    f" you repeat it or act there; it could not be followed: {self.unknown}{kill_warning}"
+                    f" you repeat it or act there; it could not be followed: {self.watch_error}{kill_warning}"
                 )
             case "sent":
-                if self.blocked:
-                    outlook = f"waits because {self.blocked}"
+                if self.blocked_reason:
+                    outlook = f"waits because {self.blocked_reason}"
                 else:
                     outlook = "takes effect once the book's process or a sequencer runs: check `quorum status`"
                 return (
@@ -143,7 +143,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
                 elif self.is_undecided:
                     desk_progress = f"has not decided on the trade {after_wait}"
                 else:
-                    desk_progress = f"is at record {self.taken_seq:,} {after_wait}"
+                    desk_progress = f"is at record {self.processed_seq:,} {after_wait}"
                 advice = kill_warning or ": nothing has changed yet; if it is urgent, act at the venue"
                 return f"{recorded}, but its desk {desk_progress}{advice}"
             case "closing":
@@ -183,5 +183,5 @@ class CommandOutcome(msgspec.Struct, frozen=True):
         if isinstance(command, TradeWithdrawn):
             return "is in effect; an entry may still fill until the venue has canceled it"
 
-        effect = self.decided or "is in effect"
+        effect = self.decision_text or "is in effect"
         return f"{effect} (request {command.id})" if isinstance(command, TradeRequested) else effect

@@ -66,7 +66,7 @@ def wait_for_effect(event_log: EventLog, command: Command, seq: int, deadline_s:
     try:
         return _watch_until_final(event_log, command, seq, deadline_s)
     except event_log.errors as error:  # an exception would tell the caller that nothing was sent
-        return CommandOutcome(seq=seq, unknown=str(error))
+        return CommandOutcome(seq=seq, watch_error=str(error))
 
 
 def _watch_until_final(event_log: EventLog, command: Command, seq: int, deadline_s: float) -> CommandOutcome:
@@ -81,7 +81,7 @@ def _watch_until_final(event_log: EventLog, command: Command, seq: int, deadline
             watcher.follow(POLL_S)
 
         # The venue may still reject a trade that risk has approved, so wait briefly for its answer.
-        if outcome.decided and view.quorum_executor_venues:
+        if outcome.decision_text and view.quorum_executor_venues:
             venue_deadline_s = min(deadline_s, time.monotonic() + VENUE_ANSWER_WAIT_S)
             return _wait_for_venue_answers(event_log, watcher, command, outcome, venue_deadline_s)
 
@@ -92,7 +92,7 @@ def _watch_until_final(event_log: EventLog, command: Command, seq: int, deadline
 
 def _current_outcome(event_log: EventLog, view: BookView, command: Command, seq: int) -> CommandOutcome:
     """Return how far the command in journal record `seq` has come, according to the book's view and its log."""
-    outcome = CommandOutcome(seq=seq, taken_seq=view.seq or 0, stop_reason=view.stopped)
+    outcome = CommandOutcome(seq=seq, processed_seq=view.seq or 0, stop_reason=view.stop_reason)
     if not outcome.is_processed:
         return outcome
 
@@ -111,7 +111,7 @@ def _wait_for_venue_answers(
     view = watcher.overview.books[command.key]
     approval_ids = {decision.id for decision in _risk_decisions(event_log, command, outcome)}
     order_ids = set()
-    for event in emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq):
+    for event in emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.processed_seq):
         if type(event) is OrderRequested and event.approval in approval_ids and not event.protects:
             order_ids.add(event.id)
 
@@ -125,21 +125,21 @@ def _wait_for_venue_answers(
         return outcome
 
     # The command counts as refused only if it has no other order, as a reversal has.
-    text = f"{outcome.decided}, but the executor reports a rejection: {rejection.reason}"
-    return replace(outcome, decided=text, refused=text if len(order_ids) == 1 else "")
+    text = f"{outcome.decision_text}, but the executor reports a rejection: {rejection.reason}"
+    return replace(outcome, decision_text=text, refusal=text if len(order_ids) == 1 else "")
 
 
 def _with_desk_answer(event_log: EventLog, command: Command, outcome: CommandOutcome) -> CommandOutcome:
     """Return the outcome of a processed command with the desk's answer added: a refusal, a remark or a decision."""
     refusal = _desk_refusal(event_log, command, outcome.seq)
     if refusal:
-        return replace(outcome, refused=refusal)
+        return replace(outcome, refusal=refusal)
 
     # A resume may leave some breakers open, and its alert then says so.
     if isinstance(command, BookResumed):
         alerts = list(_events_caused_by(event_log, AlertRaised, command, outcome.seq))
         is_partly_resumed = bool(alerts) and not has_lifted_all(command, alerts)
-        return replace(outcome, decided=alerts[0].text if is_partly_resumed else "")
+        return replace(outcome, decision_text=alerts[0].text if is_partly_resumed else "")
 
     if not isinstance(command, TradeRequested | TradeConfirmed):
         return outcome
@@ -147,14 +147,14 @@ def _with_desk_answer(event_log: EventLog, command: Command, outcome: CommandOut
     # The desk answers a trade either with an alert, as when it needs no order, or with risk's decisions.
     alert = next(_events_caused_by(event_log, AlertRaised, command, outcome.seq), None)
     if alert is not None:
-        return replace(outcome, decided=alert.text)
+        return replace(outcome, decision_text=alert.text)
     return outcome.with_decisions(command, _risk_decisions(event_log, command, outcome))
 
 
 def _risk_decisions(event_log: EventLog, command: Command, outcome: CommandOutcome) -> list[Event]:
     """Return risk's decisions so far on the trade that a command has requested or confirmed."""
     book = command.key
-    later_decisions = list(emitted_at(event_log, DECISIONS, book, outcome.seq, outcome.taken_seq))
+    later_decisions = list(emitted_at(event_log, DECISIONS, book, outcome.seq, outcome.processed_seq))
     if not isinstance(command, TradeConfirmed):
         return [decision for decision in later_decisions if getattr(decision, "request", "") == command.id]
 
@@ -230,7 +230,7 @@ def _with_exposure_after_kill(
     return replace(
         outcome,
         still_open=tuple(still_open),
-        unbooked_positions=tuple(view.doubts),
+        unbooked_positions=tuple(view.unbooked_positions),
         owner_holdings=tuple(owner_holdings),
     )
 
@@ -238,7 +238,7 @@ def _with_exposure_after_kill(
 def _describe_positions_and_orders(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     """Return a phrase for each of a book's open positions and working orders. Only the first orders are named."""
     position_phrases = _describe_positions(event_log, view)
-    order_count = view.working_orders
+    order_count = view.working_order_count
 
     # While its executor has a problem, a book that looks flat may not know of everything at the venue.
     looks_flat = not position_phrases and order_count == 0

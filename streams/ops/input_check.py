@@ -73,7 +73,7 @@ def check_inputs(log: BookLog, book: str, run_dir: Path) -> Unjournaled:
         return check.result(next_offsets)
 
 
-def as_sent(event: Event) -> bytes:
+def input_digest(event: Event) -> bytes:
     """Return a digest of an input, without the fields that the sequencer may set when it writes the journal."""
     return sha256(encode(replace(event, book="", seq=0, occurred_at=0, observed_at=0))).digest()
 
@@ -93,7 +93,7 @@ class _JournalIndex:
         database.execute("CREATE TABLE inputs (id, content, seq, PRIMARY KEY (id, content)) WITHOUT ROWID")
         for record in records:
             if TOPIC_OF[type(record)] in ADDRESSED:
-                row = identity(record), as_sent(record), record.seq
+                row = identity(record), input_digest(record), record.seq
                 database.execute("INSERT OR IGNORE INTO inputs VALUES (?, ?, ?)", row)
             if isinstance(record, Command) and record.signature:
                 self.deployment = record.deployment
@@ -150,7 +150,7 @@ class _InputCheck:
         expected_refusal = self._expected_refusal(record, event)
 
         partition = record.topic, record.partition
-        seq = self._journal.seqs_by_digest(event).get(as_sent(event))
+        seq = self._journal.seqs_by_digest(event).get(input_digest(event))
         if seq:
             # A duplicate leads back to an older journal record, and so says nothing about how far the sequencer read.
             if seq > self._last_journaled.get(partition, _JournaledInput()).seq:

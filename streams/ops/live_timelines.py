@@ -108,13 +108,13 @@ class TimelineFollower(ABC):
         self.orders: dict[str, OrderTopic] = defaultdict(OrderTopic)
         self.unreadable: dict[str, str] = {}
         """Books whose settings or records this version cannot use, with the reason."""
-        self._pending: dict[str, list[Event]] = defaultdict(list)
+        self._pending_events: dict[str, list[Event]] = defaultdict(list)
         """By book, the events that were read but are not yet in its timeline."""
-        self._skipped: dict[str, int] = {}
+        self._last_skipped_seq: dict[str, int] = {}
         """By book, the last journal record before the window that is read."""
-        self._journaled: dict[str, int] = defaultdict(int)
+        self._last_journal_seq: dict[str, int] = defaultdict(int)
         """By book, the last journal record that was read."""
-        self._processed: dict[str, int] = defaultdict(int)
+        self._last_processed_seq: dict[str, int] = defaultdict(int)
         """By book, the last journal record for which an output of the desk was read."""
 
     @abstractmethod
@@ -127,11 +127,11 @@ class TimelineFollower(ABC):
 
     @abstractmethod
     def _load(self) -> None:
-        """Apply all records up to now. First set `_skipped` and `_journaled` to the window's start."""
+        """Apply all records up to now. First set `_last_skipped_seq` and `_last_journal_seq` to the window's start."""
 
     @abstractmethod
-    def _sort(self, records: Sequence[Any]) -> None:
-        """Decode records, and pass them to `_on_entries` or `_on_output`."""
+    def _dispatch(self, records: Sequence[Any], /) -> None:
+        """Decode records, and pass them to `_on_journal_records` or `_on_output`."""
 
     def _new_shelf(self) -> Shelf:
         """Return the shelf of a new timeline."""
@@ -142,7 +142,7 @@ class TimelineFollower(ABC):
         self._load()
         for book, timeline in list(self.timelines.items()):
             try:
-                if book in self._skipped and not timeline.caveats:  # the start of its journal was not read
+                if book in self._last_skipped_seq and not timeline.caveats:  # the start of its journal was not read
                     window_start = moment(timeline.time_at(timeline.first_seq))
                     timeline.caveats.append(_WINDOW_CAVEAT.format(window_start))
                 timeline.state_at(timeline.last_seq)  # builds the checkpoints now, so that the first query is fast
@@ -151,8 +151,8 @@ class TimelineFollower(ABC):
 
     def apply(self, records: Sequence[Any]) -> None:
         """Add records to the timelines."""
-        self._sort(records)
-        for book, events in list(self._pending.items()):
+        self._dispatch(records)
+        for book, events in list(self._pending_events.items()):
             try:
                 self._extend_timeline(book, events)
             except Exception as error:  # noqa: BLE001 - one book's records must not hide the other books
@@ -177,28 +177,28 @@ class TimelineFollower(ABC):
                 del pending_events[:-MAX_MARKET_EVENTS]
                 return
             self.timelines[book] = Timeline(book_of(first_settings.settings), self._new_shelf())
-            self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
+            self.timelines[book].first_seq = self._last_skipped_seq.get(book, 0) + 1
 
         timeline = self.timelines[book]
         view = self.overview.books[book]
         for event in pending_events:
             if type(event) is OrderAccepted:
                 view.detect_other_executor(event)
-        add_events(timeline, self._pending.pop(book))
+        add_events(timeline, self._pending_events.pop(book))
 
         # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.
-        timeline.last_seq = min(self._journaled[book], self._processed[book])
-        timeline.locked = view.locked
+        timeline.last_seq = min(self._last_journal_seq[book], self._last_processed_seq[book])
+        timeline.locked = view.locked_instruments
         is_warming_up = view.warm_at != 0
         timeline.warm_at = view.warm_at if is_warming_up else min(timeline.warm_at, timeline.now)
         _trim_history(timeline, self._history_ns)
 
-    def _on_entries(self, records: Iterable[Event]) -> None:
+    def _on_journal_records(self, records: Iterable[Event]) -> None:
         """Queue journal records for their books' timelines, and skip those that were read before."""
         for record in records:
-            if record.seq > self._journaled[record.book]:
-                self._journaled[record.book] = record.seq
-                self._pending[record.book].append(record)
+            if record.seq > self._last_journal_seq[record.book]:
+                self._last_journal_seq[record.book] = record.seq
+                self._pending_events[record.book].append(record)
                 self._queue_copied_request(record)
 
     def _queue_copied_request(self, event: Event) -> None:
@@ -210,7 +210,7 @@ class TimelineFollower(ABC):
             return
         request = original_of(event)
         if request is not None and request.seq != 0:
-            self._pending[event.book].append(request)
+            self._pending_events[event.book].append(request)
 
     def _on_output(self, event: Event) -> None:
         """Pass an event from any topic but the journal to the notices, the overview and its book's timeline."""
@@ -233,11 +233,11 @@ class TimelineFollower(ABC):
             self.orders[event.book].add(event)
         elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired | PositionChanged):
             self.overview.apply(event)
-        self._processed[event.book] = max(self._processed[event.book], event.seq)
+        self._last_processed_seq[event.book] = max(self._last_processed_seq[event.book], event.seq)
 
         # The book gets a queue even if this event is left out, so that the end of its timeline advances.
-        pending_events = self._pending[event.book]
-        is_bulky_before_window = type(event) in BULKY and event.seq <= self._skipped.get(event.book, 0)
+        pending_events = self._pending_events[event.book]
+        is_bulky_before_window = type(event) in BULKY and event.seq <= self._last_skipped_seq.get(event.book, 0)
         if not is_bulky_before_window and not isinstance(event, JournalProcessed | SoftwareChanged):
             pending_events.append(event)
 

@@ -1,7 +1,8 @@
 """The current state of every book, from the newest records of the topics and all that follow.
 
 Settings are read first. The order of the other topics matters only between a split and fills, and duplicates change
-nothing. Only the newest records are read, so older events may be missing; `Overview.partial` shows where.
+nothing. Only the newest records are read, so older events may be missing; `Overview.partly_read_partitions` shows
+where.
 """
 
 from abc import ABC, abstractmethod
@@ -82,7 +83,7 @@ class Overview:
     def __init__(self) -> None:
         """Start without books."""
         self.books: dict[str, BookView] = {}
-        self.partial: set[int] = set()
+        self.partly_read_partitions: set[int] = set()
         """Partitions of which only the newest records were read."""
         self.missing_topics: set[str] = set()
         """Topics that do not exist. Shared by all views."""
@@ -98,12 +99,12 @@ class Overview:
         self._copies_awaiting_answer: dict[_BookAndId, OrderRequested] = {}
         """The executor's copies of orders that have no answer yet."""
 
-    def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
+    def record_journal_ends(self, seqs: Mapping[str, int], written_at: int) -> None:
         """Record how far the journals reach. `seqs` has each book's last record, written at `written_at`."""
         for book, seq in seqs.items():
             view = self._get_or_add_view(book)
             view.journal_seq = max(seq, view.journal_seq or 0)
-            view.journal_at = max(written_at, view.journal_at)
+            view.journal_written_at = max(written_at, view.journal_written_at)
 
     def apply(self, event: Event) -> None:
         """Update the view of the book that an event concerns. The event may come from any topic."""
@@ -138,7 +139,7 @@ class Overview:
         has_accounts = view is not None and bool(view.accounts)
         return not (topic == PAPER_FILLS and has_accounts)
 
-    def in_order(self, *, retired: bool = False) -> list[BookView]:
+    def sorted_views(self, *, retired: bool = False) -> list[BookView]:
         """Return the books that have settings or a journal, sorted by name; retired ones only if requested.
 
         All others are left out, because a command may name a book that does not exist.
@@ -148,9 +149,9 @@ class Overview:
             views = [view for view in views if not view.projection.is_retired]
         return sorted(views, key=lambda view: view.book)
 
-    def partial_of(self, book: str) -> bool:
+    def is_partly_read(self, book: str) -> bool:
         """Return whether a book's view may lack positions, breakers or orders, as old records were not read."""
-        return partition_of(book) in self.partial
+        return partition_of(book) in self.partly_read_partitions
 
     def is_answered(self, view: BookView, order_id: str) -> bool:
         """Return whether an order is known to be accepted or to have ended."""
@@ -168,7 +169,7 @@ class Overview:
             view = BookView(
                 book=book, sequencer_refused_ids=self._sequencer_refused_ids, missing_topics=self.missing_topics
             )
-            if self.partial_of(book):  # the book's earlier profit may be in records that were not read
+            if self.is_partly_read(book):  # the book's earlier profit may be in records that were not read
                 view.projection.profit_before_today = None
             self.books[book] = view
         return self.books[book]
@@ -187,11 +188,11 @@ class Overview:
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
         """Copy the desk's progress report into the book's view."""
         view.seq = event.seq
-        view.entry_at = event.observed_at
+        view.desk_time = event.observed_at
         view.bars_needed = event.bars_needed
         view.warm_at = event.warm_at
-        view.manual = event.manual
-        view.locked = event.locked
+        view.manual_instruments = event.manual
+        view.locked_instruments = event.locked
         view.reported_gross_quantity = event.gross_quantity
         view.reported_order_count = event.working_orders
         view.unanswered_since = event.unanswered_since
@@ -270,12 +271,12 @@ class Overview:
         view.projection.apply(event)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
-        if event.id not in view.asked:
-            view.asked.add(event.id)
+        if event.id not in view.confirmation_ids:
+            view.confirmation_ids.add(event.id)
             view.projection.apply(event)
 
     def on_trade_requested(self, view: BookView, event: TradeRequested) -> None:
-        view.requests.add(event.id)
+        view.manual_trade_ids.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
         if (view.book, event.cause) not in self._decided_texts:
@@ -310,7 +311,7 @@ class Watcher(ABC):
 
     def __init__(self, newest: Mapping[str, int] | None) -> None:
         """`newest` maps the topics to read to the number of newest records that is enough; by default `NEWEST`."""
-        self._newest = NEWEST if newest is None else newest
+        self._offset_counts = NEWEST if newest is None else newest
         self.overview = Overview()
 
     def skip_missing_topics(self) -> str:
@@ -329,12 +330,12 @@ class Watcher(ABC):
         """Process new records for up to `seconds`, then update how far the journals reach."""
 
 
-def joined(watchers: Sequence[Watcher]) -> Overview:
+def merged_overview(watchers: Sequence[Watcher]) -> Overview:
     """Merge the overviews of several logs, to list their books. Two books of the same name are both kept."""
     overview = Overview()
     for log_number, watcher in enumerate(watchers):
-        for view in watcher.overview.in_order(retired=True):
+        for view in watcher.overview.sorted_views(retired=True):
             unique_name = f"{view.book}/{log_number}" if view.book in overview.books else view.book
             overview.books[unique_name] = view
-        overview.partial |= watcher.overview.partial
+        overview.partly_read_partitions |= watcher.overview.partly_read_partitions
     return overview

@@ -141,7 +141,7 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
     orders = timeline_state.orders if timeline_state else view.projection.working_orders(view.tick_sizes)
 
     valuation = view.valuation
-    equity_mark = view.mark
+    equity_mark = view.equity_mark
     priced_at = valuation.priced_at if valuation else 0
 
     # A book that no longer trades needs no prices, so their lack is no problem.
@@ -150,8 +150,8 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
     price_remark = ""
     if valuation and state not in ("killed", "retired"):
         stale_instruments = valuation.stale
-        withheld_price_reasons = view.held_back
-        price_remark = about_prices(valuation)
+        withheld_price_reasons = view.withheld_price_reasons
+        price_remark = describe_missing_prices(valuation)
 
     # A halt is mentioned even if another state takes precedence over it.
     is_halted = state == "halted" or (bool(view.halts) and state != "retired")
@@ -182,10 +182,10 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
         stale=stale_instruments,
         opens_at=valuation.opens_at if valuation and valuation.opens_at > now else None,
         holdings=_positions_with_stops(view, orders, now),
-        positions_known=view.projects_positions if timeline_state else view.knows_positions,
+        positions_known=view.projection_has_all_positions if timeline_state else view.knows_positions,
         lag=view.lag,
-        manual=view.manual,
-        locked=view.locked,
+        manual=view.manual_instruments,
+        locked=view.locked_instruments,
     )
 
 
@@ -261,10 +261,13 @@ def _stop_location(view: BookView, stops: Sequence[WorkingOrder], position: Deci
     return "venue" if is_covered else "partly"
 
 
-def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str, object]:
+def status_json(overview: Overview, now: int, *, retired: bool = False) -> dict[str, object]:
     """Return the state of all books for JSON: money as decimal strings, times in ns, `null` if unknown."""
-    views = overview.in_order(retired=retired)
-    return {"now": now, "books": [_book_json(view, now, is_partial=overview.partial_of(view.book)) for view in views]}
+    views = overview.sorted_views(retired=retired)
+    return {
+        "now": now,
+        "books": [_book_json(view, now, is_partial=overview.is_partly_read(view.book)) for view in views],
+    }
 
 
 def _book_json(view: BookView, now: int, *, is_partial: bool) -> dict[str, object]:
@@ -273,20 +276,20 @@ def _book_json(view: BookView, now: int, *, is_partial: bool) -> dict[str, objec
     return {
         **msgspec.to_builtins(status_of(view, now)),
         "instruments": view.instruments,
-        "command": view.command,
-        "stopped": view.stopped,
+        "command": view.commanded_status,
+        "stopped": view.stop_reason,
         "pending_commands": msgspec.to_builtins(view.pending_commands),
         "seq": view.seq,
         "journal_seq": view.journal_seq,
-        "entry_at": view.entry_at or None,
-        "age_s": round((now - view.entry_at) / NS_PER_S, 3) if view.entry_at else None,
-        "equity_at": view.mark.at if view.mark else None,
+        "entry_at": view.desk_time or None,
+        "age_s": round((now - view.desk_time) / NS_PER_S, 3) if view.desk_time else None,
+        "equity_at": view.equity_mark.at if view.equity_mark else None,
         "cash": None if view.cash is None else str(view.cash),
         "positions": {instrument: str(position) for instrument, position in view.positions.items()},
         "breakers": {name: trip.until for name, trip in breakers.items()},
         "breaker_responses": {name: trip.response for name, trip in breakers.items()},
         "orders": msgspec.to_builtins([working.order for working in view.projection.orders.values()]),
-        "confirmations": msgspec.to_builtins(view.waiting(now)),
+        "confirmations": msgspec.to_builtins(view.open_confirmations(now)),
         "alert": msgspec.to_builtins(view.current_alert),
         "partial": is_partial,
     }
@@ -295,7 +298,7 @@ def _book_json(view: BookView, now: int, *, is_partial: bool) -> dict[str, objec
 def _why_out_of_order(view: BookView, state: State, now: int) -> str:
     """Return why a book is in one of the states `OUT_OF_ORDER` at `now`, and what to do about it."""
     if state == "stopped":
-        reason = f"stopped, {view.stopped}"
+        reason = f"stopped, {view.stop_reason}"
     elif view.missing_topics:
         reason = f"restore {', '.join(sorted(view.missing_topics))} before you start any worker"
     elif state == "no worker":
@@ -303,12 +306,12 @@ def _why_out_of_order(view: BookView, state: State, now: int) -> str:
     elif state == "behind" and view.lag is None:
         reason = "no desk has read its journal recently; start one, or wait until it catches up"
     elif state == "behind":
-        reason = f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} records behind, or not running"
+        reason = f"the desk is {age_text(now - view.desk_time)} and {view.lag:,} records behind, or not running"
     else:
         reason = "; ".join(view.venue_problems(now))
 
     # These states take precedence over "paused" and "killed", so the reason has to mention such a command.
-    operator_action = "killed" if view.command == "closing" else view.command
+    operator_action = "killed" if view.commanded_status == "closing" else view.commanded_status
     return f"{reason}; an operator has {operator_action} it" if operator_action else reason
 
 
@@ -326,7 +329,7 @@ def _describe_halt(trips: Iterable[BreakerTripped], alert_by_breaker: Mapping[st
     return f"{sentence} ({causes})" if causes else sentence
 
 
-def about_prices(valuation: BookValue | None) -> str:
+def describe_missing_prices(valuation: BookValue | None) -> str:
     """Return which prices a book lacks, or when its market opens; empty if it has all prices."""
     if valuation is None:
         return ""
@@ -360,8 +363,8 @@ def _why_no_worker(view: BookView, now: int) -> str:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"
 
     # Other books may write to the same journal partition, so the time of a desk without a backlog is more exact.
-    is_desk_caught_up = view.lag == 0 and view.entry_at != 0
-    last_record_at = view.entry_at if is_desk_caught_up else view.journal_at
+    is_desk_caught_up = view.lag == 0 and view.desk_time != 0
+    last_record_at = view.desk_time if is_desk_caught_up else view.journal_written_at
     silence = age_text(now - last_record_at)
     return f"no clock entry for {silence}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
 

@@ -84,18 +84,18 @@ class KafkaWatcher(Watcher):
 
         If all topics exist, or none does, nothing changes and the sentence is empty.
         """
-        absent_names = Cluster(self._kafka).absent([*self._newest, JOURNAL])
+        absent_names = Cluster(self._kafka).absent([*self._offset_counts, JOURNAL])
         existing = {
-            topic: count for topic, count in self._newest.items() if self._kafka.name(topic) not in absent_names
+            topic: count for topic, count in self._offset_counts.items() if self._kafka.name(topic) not in absent_names
         }
         if not absent_names or not existing:
             return ""
-        self.overview.missing_topics.update(self._newest.keys() - existing.keys())
+        self.overview.missing_topics.update(self._offset_counts.keys() - existing.keys())
 
         # Without the venue's answers, all orders would seem to be working, old stops too.
         if not self.overview.missing_topics.isdisjoint(FILL_TOPICS):
             existing.pop(ORDERS, None)
-        self._newest = existing
+        self._offset_counts = existing
         if self._kafka.name(JOURNAL) in absent_names:
             self._journal_end_offsets.clear()
         return missing_topics_message(self._kafka, absent_names)
@@ -103,18 +103,18 @@ class KafkaWatcher(Watcher):
     def __enter__(self) -> Self:
         """Read the newest records of the watched topics into the overview."""
         blocked = self._blocked_partitions()  # first, because it may take a while, and what is read should be fresh
-        partitions = current_partitions(self._kafka, self._newest)
+        partitions = current_partitions(self._kafka, self._offset_counts)
         bounds = bounds_of(self._kafka, partitions)
 
         # Each partition is read from its newest offsets on. Today's profit needs `portfolio` since yesterday too.
-        yesterday_offsets = self._portfolio_offsets_of_yesterday() if PORTFOLIO in self._newest else {}
+        yesterday_offsets = self._portfolio_offsets_of_yesterday() if PORTFOLIO in self._offset_counts else {}
         start_offsets = {}
         for partition, (first_offset, end_offset) in bounds.items():
             topic, number = partition
-            wanted_offset = min(end_offset - self._newest[topic], yesterday_offsets.get(partition, end_offset))
+            wanted_offset = min(end_offset - self._offset_counts[topic], yesterday_offsets.get(partition, end_offset))
             start_offsets[partition] = max(first_offset, wanted_offset)
             if wanted_offset > first_offset and topic in _STATEFUL_TOPICS:  # skipped records may still matter
-                self.overview.partial.add(number)
+                self.overview.partly_read_partitions.add(number)
         for partition, offset in self._fill_offsets_for_orders(start_offsets).items():
             start_offsets[partition] = min(offset, start_offsets[partition])
 
@@ -210,7 +210,7 @@ class KafkaWatcher(Watcher):
             for message in chain.from_iterable(reader.read_to_end(tail_offsets)):
                 checkpoint = checkpoint_of(message)
                 if checkpoint is not None:
-                    self.overview.at_end_of_journal(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+                    self.overview.record_journal_ends(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
 
 
 def _show_blocked_partitions(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
@@ -257,8 +257,10 @@ class KafkaFollower(TimelineFollower):
         """Build the timelines from all of the desks' outputs, but from only a recent window of the journals."""
         start_offsets = self._window_start_offsets()
         checkpoints = self._checkpoints_before(start_offsets)
-        self._skipped = {book: seq for checkpoint in checkpoints.values() for book, seq in checkpoint.seqs.items()}
-        self._journaled.update(self._skipped)
+        self._last_skipped_seq = {
+            book: seq for checkpoint in checkpoints.values() for book, seq in checkpoint.seqs.items()
+        }
+        self._last_journal_seq.update(self._last_skipped_seq)
 
         journal_offsets = {}
         output_offsets = {}
@@ -270,19 +272,19 @@ class KafkaFollower(TimelineFollower):
 
         # The outputs come first, because they show where in the journal the inputs before the window belong.
         for messages in self._reader.read_to_end(output_offsets):
-            self._sort(messages)
+            self._dispatch(messages)
         self._queue_inputs_before_window(checkpoints)
         for messages in self._reader.read_to_end(journal_offsets):
             self.apply(messages)
 
-    def _sort(self, records: Sequence[Message]) -> None:
+    def _dispatch(self, records: Sequence[Message]) -> None:
         """Decode Kafka messages, and pass journal records to one handler and the events of other topics to another."""
         for message in records:
             topic = self._reader.topic_of(message)
             if topic == JOURNAL:
-                self._on_entries(journal_records_of(message))
+                self._on_journal_records(journal_records_of(message))
                 if checkpoint := checkpoint_of(message):
-                    self.overview.at_end_of_journal(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+                    self.overview.record_journal_ends(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
                 continue
 
             # An event on another topic than that of its type is not legitimate.
@@ -342,13 +344,15 @@ class KafkaFollower(TimelineFollower):
                 book = event.key if topic == CONTROL else event.book  # a command names its book in the key
                 checkpoint = checkpoints.get(partition_of(book), SequencerCheckpoint())
                 is_before_window = (message.offset() or 0) < _next_offset(checkpoint, topic, number)
-                if book in self._skipped and is_before_window:
+                if book in self._last_skipped_seq and is_before_window:
                     inputs_by_book[book].append(event)
                     self._queue_copied_request(event)
 
         # On its own topic, an input has no `seq` yet.
         for book, inputs in inputs_by_book.items():
-            self._pending[book] += list(_with_inferred_seqs(inputs, self._pending[book], self._skipped[book]))
+            self._pending_events[book] += list(
+                _with_inferred_seqs(inputs, self._pending_events[book], self._last_skipped_seq[book])
+            )
 
 
 def _next_offset(checkpoint: SequencerCheckpoint, topic: str, number: int) -> int:

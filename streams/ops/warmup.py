@@ -37,7 +37,7 @@ class WarmUpSender(WorkerService):
                 outcome = command(self._event_log, history, WAIT_S)
 
                 # A refusal as a duplicate means that an earlier try has reached the journal.
-                if outcome.seq > 0 or reason_class(outcome.refused) == DUPLICATE:
+                if outcome.seq > 0 or reason_class(outcome.refusal) == DUPLICATE:
                     fields = {"book": history.key, "instrument": history.instrument, "bars": len(history.bars)}
                     log.info("history given", extra=fields)
                     return

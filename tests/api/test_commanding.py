@@ -15,9 +15,9 @@ CALLER = Credential(kind="token", name="ann", scopes=frozenset({"operate"}), exp
 
 def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
     """Send a command that is refused, to a book whose journal has a command of that id as entry 7."""
-    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=CommandOutcome(refused=refusal)))
+    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=CommandOutcome(refusal=refusal)))
     monkeypatch.setattr(
-        "quorum.streams.ops.commands.wait_for_effect", Mock(return_value=CommandOutcome(seq=7, taken_seq=7))
+        "quorum.streams.ops.commands.wait_for_effect", Mock(return_value=CommandOutcome(seq=7, processed_seq=7))
     )
     sources = Mock(until=AsyncMock())
     sources.live.return_value = {sources.find.return_value: Mock(get=Mock(return_value=Mock(seq=7)))}

@@ -106,7 +106,7 @@ def test_applying_another_limit_needs_a_reason(
         ("streams.workers.sequencer.registry.loaded_registry", registry),
     ):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
-    monkeypatch.setattr("quorum.streams.ops.change_preview.effects", Mock(return_value=["a change"]))
+    monkeypatch.setattr("quorum.streams.ops.change_preview.change_effects", Mock(return_value=["a change"]))
     monkeypatch.setattr("quorum.cli.live.books.send", request)
     monkeypatch.setenv(f"QUORUM_{variable}", "7")
     ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)
@@ -115,13 +115,13 @@ def test_applying_another_limit_needs_a_reason(
 
 @pytest.mark.parametrize(
     ("first", "sent", "code"),
-    [(CommandOutcome(), "abc", NOT_YET), (CommandOutcome(refused="no"), "a", 2)],
+    [(CommandOutcome(), "abc", NOT_YET), (CommandOutcome(refusal="no"), "a", 2)],
     ids=["slow", "refused"],
 )
 def test_each_applied_book_is_sent_or_named(
     first: CommandOutcome, sent: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    command = Mock(side_effect=[first, *[CommandOutcome(seq=1, taken_seq=1)] * 2])
+    command = Mock(side_effect=[first, *[CommandOutcome(seq=1, processed_seq=1)] * 2])
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
     monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))

@@ -20,7 +20,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.topics import ORDERS
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.ops.changes import change_request, present_state
+from quorum.streams.ops.changes import change_request, restore_runner
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_partition
@@ -36,7 +36,7 @@ ETH = "ETH/USD@synthetic"
 
 
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
-    desk = present_state(KafkaLog(kafka), book).running.desk
+    desk = restore_runner(KafkaLog(kafka), book).running.desk
     assert desk is not None
     return {name: each.position.quantity for name, each in desk.instruments.items()}
 
@@ -105,7 +105,7 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
         late = command(
             KafkaLog(kafka), change_request(load_book(path), "test"), PATIENCE_S
         )  # as if it was flat when requested
-        assert "cannot leave the book" in late.refused
+        assert "cannot leave the book" in late.refusal
         session.send_events(events, pause_s=0.01, limit=100)
         session.wait_until_settled(book)
         for name in ("alpha", "beta"):

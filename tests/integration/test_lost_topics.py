@@ -132,7 +132,7 @@ def test_without_fills_the_status_counts_the_desks_orders_and_advises_a_restore(
     watcher.skip_missing_topics()
     with watcher:
         view = watcher.overview.books[BOOK.name]
-    assert (len(view.projection.orders), view.working_orders) == (0, 2)
+    assert (len(view.projection.orders), view.working_order_count) == (0, 2)
     assert status_of(view, time.time_ns()).reason.startswith("restore fills")
 
 

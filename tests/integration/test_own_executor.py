@@ -34,7 +34,7 @@ def test_the_simulated_exchange_of_another_worker_leaves_the_book_alone(kafka: K
     finally:
         session.close()
     assert [each for each in log.events(PAPER_FILLS, "own") if isinstance(each, OrderAnswer)] == []
-    view.unanswered_since = view.entry_at - 11 * 10**9
-    assert [problem.split(";")[0] for problem in view.venue_problems(view.entry_at)] == [
+    view.unanswered_since = view.desk_time - 11 * 10**9
+    assert [problem.split(";")[0] for problem in view.venue_problems(view.desk_time)] == [
         "your executor has not answered an order"
     ]

@@ -316,7 +316,12 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
         held = after.projection
         had = before.projection
         assert (held.positions, list(held.orders), after.last_alert) == (had.positions, [stop], before.last_alert)
-        assert (held.breakers, after.stopped, held.is_retired, set(session.engine.resting)) == ({}, "", False, resting)
+        assert (held.breakers, after.stop_reason, held.is_retired, set(session.engine.resting)) == (
+            {},
+            "",
+            False,
+            resting,
+        )
         assert "forged-" not in topic_text(kafka, "journal")
 
         hidden.begin_transaction()  # it stays open, and hides all later records of these partitions

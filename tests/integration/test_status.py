@@ -85,7 +85,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
     decide(kafka)
     with KafkaLog(kafka).watcher() as watcher, deciding(kafka):
         before = watcher.overview.books["btc"]
-        assert (before.state(before.entry_at), before.last_alert, before.lag) == ("no prices", None, 0)
+        assert (before.state(before.desk_time), before.last_alert, before.lag) == ("no prices", None, 0)
         assert before.state(time.time_ns() + 11 * NS_PER_S) == "no worker"
         with sequencing(kafka):
             publisher = KafkaPublisher(kafka)
@@ -96,9 +96,12 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
             for _ in range(round(PATIENCE_S / 0.25)):
                 watcher.follow(0.25)
                 view = watcher.overview.books["btc"]
-                if view.command and view.last_alert and view.projection.confirmations:
+                if view.commanded_status and view.last_alert and view.projection.confirmations:
                     break
-        assert (view.command, [each.id for each in view.projection.confirmations.values()]) == ("paused", ["c1"])
+        assert (view.commanded_status, [each.id for each in view.projection.confirmations.values()]) == (
+            "paused",
+            ["c1"],
+        )
         assert isinstance(view.last_alert, AlertRaised)
 
 
@@ -142,10 +145,10 @@ def test_marks_an_overview_of_only_the_newest_records_as_partial(kafka: Kafka) -
     publisher.confirm()
     with KafkaLog(kafka).watcher({**NEWEST, "risk-decisions": 4}) as watcher:
         assert set(watcher.overview.books["btc"].projection.confirmations) == {"c2", "c3", "c4", "c5"}
-        assert watcher.overview.partial_of("btc")
+        assert watcher.overview.is_partly_read("btc")
     with KafkaLog(kafka).watcher() as watcher:
         assert len(watcher.overview.books["btc"].projection.confirmations) == 6
-        assert not watcher.overview.partial_of("btc")
+        assert not watcher.overview.is_partly_read("btc")
 
 
 def test_malformed_input_records_do_not_hide_a_book(kafka: Kafka) -> None:

@@ -18,7 +18,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.ops.changes import present_state
+from quorum.streams.ops.changes import restore_runner
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
@@ -90,7 +90,7 @@ def test_a_restart_with_a_changed_file_needs_no_trust_in_the_old_one_and_loses_n
         session.wait_for("the new rule sells", lambda: not holds_after_a_bar())
         fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.split()[0])
         assert not is_trusted(old.code[0])
-        seq = present_state(KafkaLog(kafka), "alpha").seq
+        seq = restore_runner(KafkaLog(kafka), "alpha").seq
         session.wait_for("the desk reports its progress", lambda: session.processed_seq(new) >= seq)
         export(KafkaLog(kafka), "alpha", tmp_path / "run")
     finally:

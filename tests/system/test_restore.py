@@ -38,7 +38,7 @@ from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRE
 from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.ops.changes import change_request, present_state
+from quorum.streams.ops.changes import change_request, restore_runner
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
@@ -173,7 +173,7 @@ def filled(answers: Sequence[Event]) -> Decimal:
 def check_agreement(executor: PaperExecutor) -> Decimal:
     """Check that fills, book and exchange agree on position, cash and orders. Return the position."""
     answers = events(PAPER_FILLS)
-    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    desk = restore_runner(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     assert not any(isinstance(each, DifferenceFound) for each in answers)
     assert set(Counter(each.id for each in answers).values()) == {1}
@@ -192,7 +192,7 @@ def check_agreement(executor: PaperExecutor) -> Decimal:
 
 def booked(executor: PaperExecutor) -> Decimal:
     """Do the same for book and exchange alone, if the topics have lost records."""
-    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    desk = restore_runner(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
     assert desk.instrument_list[0].position.quantity == exchange.held[0].quantity
@@ -643,7 +643,7 @@ def loss_alerts() -> set[str]:
 
 
 def is_halted() -> bool:
-    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    desk = restore_runner(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     return "invariant" in desk.breakers.restrictions
 

@@ -151,7 +151,7 @@ def health_of(sources: ServedBooks, source: ServedBook) -> BookStatus | None:
 def _problems(sources: ServedBooks, shown: set[str]) -> list[str]:
     reasons = dict(sources.local.failures) if sources.local else {}
     for follower in (each.follower for each in sources.logs()):
-        for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
+        for name in (view.book for view in follower.overview.sorted_views() if view.book not in shown):
             reasons[name] = follower.unreadable.get(name, "no desk has started it")
     reasons |= dict.fromkeys(sorted(sources.ambiguous()), AMBIGUOUS)
     hidden = (f"Book {name} is not shown: {reason}." for name, reason in reasons.items())

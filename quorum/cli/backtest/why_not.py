@@ -80,5 +80,5 @@ def _followed(name: str, since: int) -> Timeline:
     state = follower.overview.books[name].state(now)
     if state in ("behind", "no worker", "no venue"):
         timeline.caveats.insert(0, f"The book cannot trade now, because its state is “{state}”; see `quorum status`.")
-    timeline.caveats[:0] = [f"{reason}." for reason in follower.overview.books[name].held_back]
+    timeline.caveats[:0] = [f"{reason}." for reason in follower.overview.books[name].withheld_price_reasons]
     return timeline

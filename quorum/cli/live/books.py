@@ -307,7 +307,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     from quorum.cli.real_money import strategy_summary
     from quorum.projection.state import MONEY_WORDS, kind_of_money
     from quorum.streams.hosting.book_conflicts import check_admissible
-    from quorum.streams.ops.change_preview import effects
+    from quorum.streams.ops.change_preview import change_effects
     from quorum.streams.transports.embedded.log import EmbeddedLog
 
     check_admissible(event_log, registry, books)
@@ -317,7 +317,9 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
         before = running.get(book.name)
         is_embedded = isinstance(event_log, EmbeddedLog)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
-        lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
+        lines = (
+            [f"  new book; it will start{files}"] if before is None else list(change_effects(event_log, before, book))
+        )
         if book.name in lost:
             lines = ["  `books` has lost its settings; it continues as its journal has them, whatever the file says"]
         say(f"{book.name}:", *(lines or ["  no changes"]))

@@ -20,7 +20,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
-from quorum.streams.ops.book_view import BookView, trade_of
+from quorum.streams.ops.book_view import BookView, describe_trade
 from quorum.streams.workers.sequencer.registry import loaded_registry
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def answer(
         kinds = [kind] if kind else list(answers)
         view = _view(book, kinds)
         kind, meant = chosen(_candidates(view, begins, kinds), begins, book)
-        if kind != "trade" and any(each.startswith(begins) for each in view.asked):
+        if kind != "trade" and any(each.startswith(begins) for each in view.confirmation_ids):
             raise QuorumError(
                 f"{begins!r} fits a {kind}, but also a trade that no longer waits, so nothing was sent; if you mean the"
                 f" {kind}, add --kind {kind}"
@@ -71,9 +71,9 @@ def _candidates(view: BookView, begins: str, kinds: Collection[str]) -> dict[str
     """Return the IDs of each kind that `begins` may name."""
     now = time.time_ns()
     ids = {
-        "trade": [each.id for each in view.waiting(now)],
-        "text": [each.cause for each in view.to_review(now)],
-        "request": [begins] if begins in view.requests else [],
+        "trade": [each.id for each in view.open_confirmations(now)],
+        "text": [each.cause for each in view.texts_to_review(now)],
+        "request": [begins] if begins in view.manual_trade_ids else [],
         "lesson": [],
     }
     # Reading lessons restores the book, which takes a while, and a trade lapses. No lesson has a trade's whole ID.
@@ -166,8 +166,8 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
         texts = _undecided_texts(Path(book)) if "text" in kinds else []
     else:
         view = _view(book, kinds)
-        trades = view.waiting(time.time_ns())
-        texts = view.to_review(time.time_ns())
+        trades = view.open_confirmations(time.time_ns())
+        texts = view.texts_to_review(time.time_ns())
     if not as_json:  # before the lessons, which take longer and may be unreadable
         say(*(f"trade  {trade_line(each, time.time_ns())}" for each in trades))
         say(*(f"text   {text_line(each)}" for each in texts))
@@ -203,7 +203,7 @@ def trade_line(asked: ConfirmationRequested, now: int) -> str:
     """Return one line that describes a waiting trade and when it lapses."""
     left_s = max(0, asked.expires_at - now) // NS_PER_S
     request = f" (request {asked.request})" if asked.request else ""
-    return printable(f"{asked.id}  {trade_of(asked)}, lapses in {left_s} s{request}")
+    return printable(f"{asked.id}  {describe_trade(asked)}, lapses in {left_s} s{request}")
 
 
 def text_line(text: NewsFlagged) -> str:

@@ -48,8 +48,8 @@ def status(
 
     from quorum.cli.live.status_table import table_of
     from quorum.display.console import Console
-    from quorum.streams.ops.overview import joined
-    from quorum.streams.ops.status import document
+    from quorum.streams.ops.overview import merged_overview
+    from quorum.streams.ops.status import status_json
 
     if once or as_json:
         refuse_options(ctx, "a status that is printed once", "every")
@@ -65,15 +65,15 @@ def status(
             return [*_namesakes(logs, watchers), *(line for each in logs for line in each.hazards())]
 
         if as_json:
-            print_json(document(joined(watchers), time.time_ns(), retired=retired) | {"hazards": hazards()})
+            print_json(status_json(merged_overview(watchers), time.time_ns(), retired=retired) | {"hazards": hazards()})
         elif once or missing or not console.is_terminal:
-            console.print(table_of(joined(watchers), time.time_ns(), retired=retired))
+            console.print(table_of(merged_overview(watchers), time.time_ns(), retired=retired))
             for line in hazards():
                 say(f"warning: {line}")
         else:
             with suppress(KeyboardInterrupt), Live(console=console, auto_refresh=False, screen=True) as live:
                 while True:
-                    table = table_of(joined(watchers), time.time_ns(), retired=retired)
+                    table = table_of(merged_overview(watchers), time.time_ns(), retired=retired)
                     warnings = (Text(f"warning: {line}", "red") for line in hazards(time.monotonic() // 60))
                     live.update(Group(table, *warnings), refresh=True)
                     for watcher in watchers:
@@ -86,6 +86,6 @@ def _namesakes(logs: Sequence[EventLog], watchers: Sequence[Watcher]) -> list[st
     """Return a line for each name that several rows have, with their logs in the order of the rows."""
     addresses = defaultdict(list)
     for event_log, watcher in zip(logs, watchers, strict=True):
-        for view in watcher.overview.in_order():
+        for view in watcher.overview.sorted_views():
             addresses[view.book].append(event_log.address)
     return [f"{book} is the name of a book in {' and in '.join(x)}" for book, x in addresses.items() if len(x) > 1]

@@ -31,7 +31,7 @@ RIGHT = frozenset({"equity", "PnL today", "price age", "orders", "quantity", "pr
 
 def table_of(overview: Overview, now: int, *, retired: bool = False) -> RenderableType:
     """Return the table of all books at time `now`, in ns, with notes below it."""
-    views = overview.in_order(retired=retired)
+    views = overview.sorted_views(retired=retired)
     if not views:
         return Text(
             "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
@@ -40,7 +40,7 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     below = list[RenderableType]()
     for view in views:
         status = status_of(view, now)
-        table.add_row(*_row(status), str(view.working_orders))
+        table.add_row(*_row(status), str(view.working_order_count))
         if details := [*_positions(status, has_settings=view.has_settings), *_notes(overview, view, status)]:
             below += Text(), *details
     return Group(Text(f"{_time(now)} UTC"), table, *below)
@@ -110,8 +110,8 @@ def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[T
     for command in view.pending_commands:
         kind = type(command).__name__
         yield Text(f"{name}: its desk has not processed the {kind} of {_time(command.observed_at)}", style="bold red")
-    if view.entry_at > now + MAX_CLOCK_SKEW_NS:
-        ahead = f"{age_text(now - view.entry_at)} of this machine's clock"
+    if view.desk_time > now + MAX_CLOCK_SKEW_NS:
+        ahead = f"{age_text(now - view.desk_time)} of this machine's clock"
         yield Text(f"{name} is {ahead}; check this clock and the sequencer's", style="bold red")
     if view.bars_needed:
         bars = "1 more bar" if view.bars_needed == 1 else f"{view.bars_needed:,} more bars"
@@ -123,26 +123,30 @@ def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[T
     for breaker, trip in breakers.items():
         effect, style = _EFFECTS[trip.response]
         yield Text(f"{name} {effect}: {_breaker(breaker, trip.until)}", style=style)
-    if waiting := len(view.waiting(now)):
+    if waiting := len(view.open_confirmations(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")
     yield from _left_alone(name, view)
     yield from _news(name, view, now)
-    if overview.partial_of(view.book):
+    if overview.is_partly_read(view.book):
         yield Text(f"{name}: only the newest records were read; older positions, breakers and orders are not shown")
 
 
 def _left_alone(name: str, view: BookView) -> Iterator[Text]:
-    if view.manual:
-        yield Text(f"{name}: traded by hand, so the strategy does not exit: {printable(', '.join(view.manual))}")
-    if view.locked:
+    if view.manual_instruments:
+        yield Text(
+            f"{name}: traded by hand, so the strategy does not exit: {printable(', '.join(view.manual_instruments))}"
+        )
+    if view.locked_instruments:
         command = f"quorum control trade {name} INSTRUMENT auto"
-        yield Text(f"{name}: locked until a new signal, or `{command}`: {printable(', '.join(view.locked))}")
+        yield Text(
+            f"{name}: locked until a new signal, or `{command}`: {printable(', '.join(view.locked_instruments))}"
+        )
 
 
 def _losses(view: BookView) -> Iterator[str]:
     if view.has_lost_settings:
         yield LOST_SETTINGS
-    if not view.projects_positions:
+    if not view.projection_has_all_positions:
         advice = "check them at the venue, and if this lasts, see docs/runbook.md#lost-topic"
         yield f"the positions read from `portfolio` are not its desk's; {advice}"
 

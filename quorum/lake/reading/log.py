@@ -31,7 +31,7 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.event_log import BookLog
-from quorum.streams.ops.input_check import as_sent
+from quorum.streams.ops.input_check import input_digest
 from quorum.streams.transports.embedded.store import record_of
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId, SequencerCheckpoint, read_frame
@@ -142,7 +142,7 @@ class ClusterLake(LakeLog):
         self.files = sum(len(chain.files) for chain in self._chains)
         self._rows = sum(link.manifest.rows for chain in self._of(*_READ) for link in chain.links)
         self._journaled: dict[str, dict[bytes, Point]] = {topic: {} for topic in _ORIGINS}
-        """The commands and fills that a sequencer has read from Kafka, by their `as_sent`."""
+        """The commands and fills that a sequencer has read from Kafka, by their `input_digest`."""
         self._position = SequencerCheckpoint()
         """How far the inputs were read at the newest of the book's entries that `journal` has returned."""
 
@@ -158,7 +158,7 @@ class ClusterLake(LakeLog):
                     # A sequencer halts a book with a difference of its own, which was never on a topic.
                     has_original = type(entry) is not DifferenceFound
                     if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
-                        self._journaled[topic][as_sent(entry)] = Point(entry.seq, entry.observed_at)
+                        self._journaled[topic][input_digest(entry)] = Point(entry.seq, entry.observed_at)
                 # The records of one transaction share their position, and the lake may end between them.
                 if entries and entries[-1].seq == frame[0].seqs[book]:
                     self._position = frame[0]
@@ -183,7 +183,7 @@ class ClusterLake(LakeLog):
                 with suppress(RefusedError):  # the sequencer has refused it too
                     event = decode(record.value or b"")
                     if (event.book or event.key) == self.book:
-                        newest = max(newest, lacking.pop(as_sent(event), newest))
+                        newest = max(newest, lacking.pop(input_digest(event), newest))
             if lacking:
                 yield Lacking(topics, sorted(lacking.values()), newest)
 

@@ -107,7 +107,7 @@ class EmbeddedLog(EventLog):
         # The book has read it, so it is either among the dead letters or in the journal.
         for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
             if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
-                return CommandOutcome(refused=letter.reason)
+                return CommandOutcome(refusal=letter.reason)
         heads = (read_head(row.value) for row in self._rows_newest_first(CONTROL, by_stream=True))
         return CommandOutcome(seq=next(head.seq for head in heads if head.id == command.id))
 
@@ -252,12 +252,14 @@ class EmbeddedWatcher(Watcher):
 
     def __init__(self, store: SqliteStore, newest: Mapping[str, int] | None) -> None:
         super().__init__(newest)
-        self._cursor = Cursor(store, dict.fromkeys(self._newest, 0))
+        self._cursor = Cursor(store, dict.fromkeys(self._offset_counts, 0))
         self._store = store
 
     def __enter__(self) -> Self:
         """Read the log up to its end, starting from the cached overview where that avoids reading archived rows."""
-        may_use_cache = self._store.archived.newest_manifest() and set(CACHED_OVERVIEW_TOPICS).issuperset(self._newest)
+        may_use_cache = self._store.archived.newest_manifest() and set(CACHED_OVERVIEW_TOPICS).issuperset(
+            self._offset_counts
+        )
         if may_use_cache and (cached := Cache(self._store, "overview").load()):
             self.overview, self._cursor.after = cached
         self._read_new_rows()
@@ -286,7 +288,7 @@ class EmbeddedWatcher(Watcher):
             self.overview.apply(self._store.event(row))
         if last_journal_row:
             head = read_head(last_journal_row.value)
-            self.overview.at_end_of_journal({head.book: head.seq}, last_journal_row.written_at)
+            self.overview.record_journal_ends({head.book: head.seq}, last_journal_row.written_at)
             view = self.overview.books[head.book]
             view.is_down, view.continues_with = _downtime(self._store)
 
@@ -349,11 +351,11 @@ class EmbeddedFollower(TimelineFollower):
         if window_start > 0:
             last_skipped = read_head(store.page({JOURNAL: window_start - 1})[0].value)
             book = last_skipped.book
-            self._skipped[book] = last_skipped.seq
-            self._journaled[book] = last_skipped.seq
+            self._last_skipped_seq[book] = last_skipped.seq
+            self._last_journal_seq[book] = last_skipped.seq
             for stream in (CONTROL, FILLS):
                 inputs = chain.from_iterable(store.newest(stream, by_stream=True))
-                self._pending[book] += (store.event(row) for row in inputs if row.position <= window_start)
+                self._pending_events[book] += (store.event(row) for row in inputs if row.position <= window_start)
 
         # The other topics are read first. Decisions from before the window move to disk, to save memory.
         bulk_end = max(window_start, store.position_before(JOURNAL, 0, max_rows=1))
@@ -361,13 +363,13 @@ class EmbeddedFollower(TimelineFollower):
         cursor.after = {topic: 0 for topic in READ if topic != JOURNAL}
         cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
         for rows in cursor.catch_up():
-            self._sort(rows)
+            self._dispatch(rows)
             if len(rows) == PAGE_ROWS and rows[-1].position < window_start:
                 self._move_old_decisions_to_disk()
 
         # The window is read in large blocks, which is faster. Applying no rows adds what is pending to the timeline.
         for records in store.entries(decode_trusted, window_start, bulk_end):
-            self._on_entries(records)
+            self._on_journal_records(records)
             self.apply(())
 
         # The newest record is read as a row, because only a row says when it was written.
@@ -377,18 +379,18 @@ class EmbeddedFollower(TimelineFollower):
 
     def _move_old_decisions_to_disk(self) -> None:
         """Move the decisions read so far to the timeline's file, because a year's would not fit into memory."""
-        for book, events in list(self._pending.items()):
+        for book, events in list(self._pending_events.items()):
             # More decisions on the newest processed record may be on the next page, so its events stay pending.
-            last_complete_seq = self._processed[book] - 1
-            self._pending[book] = [event for event in events if event.seq <= last_complete_seq]
+            last_complete_seq = self._last_processed_seq[book] - 1
+            self._pending_events[book] = [event for event in events if event.seq <= last_complete_seq]
             self.apply(())  # adds the pending events to the timeline
-            self._pending[book] += (event for event in events if event.seq > last_complete_seq)
+            self._pending_events[book] += (event for event in events if event.seq > last_complete_seq)
 
             if timeline := self.timelines.get(book):
                 timeline.forget_before(last_complete_seq)
-                timeline.first_seq = self._skipped[book] + 1
+                timeline.first_seq = self._last_skipped_seq[book] + 1
 
-    def _sort(self, rows: Sequence[StoredEvent]) -> None:
+    def _dispatch(self, rows: Sequence[StoredEvent]) -> None:
         """Decode rows, and pass the journal records to one handler and the events of other topics to another."""
         records = []
         written_at = 0
@@ -400,8 +402,8 @@ class EmbeddedFollower(TimelineFollower):
             else:
                 self._on_output(self._store.event(row))
         if records:
-            self._on_entries(records)
-            self.overview.at_end_of_journal({records[-1].book: records[-1].seq}, written_at)
+            self._on_journal_records(records)
+            self.overview.record_journal_ends({records[-1].book: records[-1].seq}, written_at)
 
 
 class SavedFollower(EmbeddedFollower):
@@ -413,9 +415,9 @@ class SavedFollower(EmbeddedFollower):
         "alerts",
         "dead_letters",
         "orders",
-        "_pending",
-        "_journaled",
-        "_processed",
+        "_pending_events",
+        "_last_journal_seq",
+        "_last_processed_seq",
     )
 
     def __init__(self, store: SqliteStore, history_s: float, on_close: Callable[[], None]) -> None:

@@ -16,7 +16,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.commands import COMMANDS
 from quorum.schemas.errors import QuorumError
 from quorum.streams.event_log import EventLog
-from quorum.streams.ops.book_view import trade_of
+from quorum.streams.ops.book_view import describe_trade
 from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.commands import POLL_S, command
 from quorum.streams.ops.status import status_of
@@ -118,7 +118,7 @@ class ChatCommands:
         outcome = command(self._log, event, WAIT_S)
 
         headline = {"done": "Done", "refused": "Refused"}.get(outcome.status, "NOT DONE YET")
-        if outcome.status == "done" and outcome.decided:  # an order is not a fill
+        if outcome.status == "done" and outcome.decision_text:  # an order is not a fill
             headline = "Accepted"
         return _SentCommand(outcome, ChatReply(f"{headline}. {outcome.sentence(event, WAIT_S)}."))
 
@@ -158,16 +158,22 @@ class ChatCommands:
     def _waiting_trade_replies(self, books: Collection[Book]) -> list[ChatReply]:
         """Return a reply for each trade that waits for confirmation, with buttons to confirm or decline it."""
         with self._log.watcher() as watcher:
-            trades = [trade for book in books for trade in watcher.overview.books[book.name].waiting(time.time_ns())]
+            trades = [
+                trade
+                for book in books
+                for trade in watcher.overview.books[book.name].open_confirmations(time.time_ns())
+            ]
         if not trades:
             return [ChatReply("No trade is waiting.")]
-        return [ChatReply(f"{trade.book}: {trade_of(trade)}", answers_to(trade.id)) for trade in trades]
+        return [ChatReply(f"{trade.book}: {describe_trade(trade)}", answers_to(trade.id)) for trade in trades]
 
     def _answer_trade(self, request: BotRequest, verb: str, confirmation_id: str) -> ChatReply:
         """Confirm or decline a trade, as `verb` says, if it still waits. Return the reply."""
         with self._log.watcher() as watcher:
             book_by_confirmation = {
-                trade.id: view.book for view in watcher.overview.in_order() for trade in view.waiting(time.time_ns())
+                trade.id: view.book
+                for view in watcher.overview.sorted_views()
+                for trade in view.open_confirmations(time.time_ns())
             }
         if confirmation_id not in book_by_confirmation:
             return ChatReply("Nothing was done: this trade has been answered, withdrawn or replaced, or has lapsed.")

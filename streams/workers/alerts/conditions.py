@@ -20,7 +20,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.streams.ops.book_view import OLD_NS, BookView
+from quorum.streams.ops.book_view import MAX_RECORD_AGE_NS, BookView
 from quorum.streams.ops.overview import Overview
 from quorum.streams.workers.alerts.events import breaker_incident
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
@@ -75,7 +75,7 @@ class ConditionWatch:
         for header in headers:
             if header.type in _PRICE_EVENT_TYPES:
                 self._priced_at[header.book, header.key] = header.occurred_at
-        self._overview.at_end_of_journal({header.book: 0 for header in headers}, written_at)
+        self._overview.record_journal_ends({header.book: 0 for header in headers}, written_at)
 
     def on_event(self, event: Event) -> None:
         """Update what is known of a book's settings, progress, executor or equity. Other events are ignored."""
@@ -95,7 +95,7 @@ class ConditionWatch:
     @property
     def has_paper_book(self) -> bool:
         """Whether the simulated exchange executes the orders of a book that is not retired."""
-        return any(view.money == "paper" for view in self._overview.in_order())
+        return any(view.money == "paper" for view in self._overview.sorted_views())
 
     def problems(
         self, books: Iterable[Book], open_incidents: Mapping[str, NoticeQueued], now: int
@@ -113,20 +113,20 @@ class ConditionWatch:
                 notice for notice in open_incidents.values() if notice.kind == "stopped" and notice.book == book.name
             ]
             for failure in desk_failures:
-                if view.entry_at <= failure.observed_at:
+                if view.desk_time <= failure.observed_at:
                     yield OpenProblem(failure.incident, failure.kind, failure.severity, failure.text, book.name)
             yield from _missing_workers(view, now, is_stopped=bool(desk_failures))
 
             # An open invariant breaker has already reported that the book and the venue differ.
             is_difference_reported = breaker_incident(book.name, "invariant", book.name) in open_incidents
-            if text := "; ".join(view.venue_problems(now, differences=not is_difference_reported)):
+            if text := "; ".join(view.venue_problems(now, with_mismatches=not is_difference_reported)):
                 yield OpenProblem(f"{book.name}/venue", "venue", "critical", text, book.name)
 
             yield from self._loss_problems(book, view)
 
             # Without a sequencer every price goes stale, and the alert about the sequencer covers that.
             for problem in self._stale_price_problems(book, open_incidents, now):
-                if problem.incident in open_incidents or now - view.journal_at <= OLD_NS:
+                if problem.incident in open_incidents or now - view.journal_written_at <= MAX_RECORD_AGE_NS:
                     yield problem
 
     def _loss_problems(self, book: Book, view: BookView) -> Iterator[OpenProblem]:
@@ -184,10 +184,10 @@ def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[
     `is_stopped` says that the desk is known to have failed, which has an alert of its own.
     """
     book = view.book
-    if now - view.journal_at > OLD_NS:
+    if now - view.journal_written_at > MAX_RECORD_AGE_NS:
         text = "no sequencer writes the book's journal, so nothing is decided and commands wait"
         yield OpenProblem(f"{book}/sequencer", "worker", "critical", text, book)
-    elif view.journal_at - view.entry_at > OLD_NS and not is_stopped:
+    elif view.journal_written_at - view.desk_time > MAX_RECORD_AGE_NS and not is_stopped:
         text = "the book's desk is missing or behind the journal, so exits and commands are late"
         yield OpenProblem(f"{book}/desk", "worker", "critical", text, book)
 

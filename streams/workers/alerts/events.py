@@ -8,7 +8,7 @@ from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.streams.ops.book_view import trade_of
+from quorum.streams.ops.book_view import describe_trade
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 
 _KIND_BY_TEXT: dict[str, NoticeKind] = {
@@ -66,7 +66,7 @@ def _notice_for(event: Event) -> NoticeQueued | None:
                 severity = "critical"
             return _build_notice(event, kind, severity, _describe_trip(event), incident=_incident_of(event))
         case ConfirmationRequested():
-            return _build_notice(event, "confirmation", "warning", trade_of(event), expires_at=event.expires_at)
+            return _build_notice(event, "confirmation", "warning", describe_trade(event), expires_at=event.expires_at)
     return None
 
 

@@ -39,7 +39,7 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.venue import Market
 from quorum.streams.event_log import EventLog
-from quorum.streams.ops.book_view import SILENT_NS
+from quorum.streams.ops.book_view import MAX_EXECUTOR_SILENCE_NS
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import Gauge
 from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerService, restart_on_failure
@@ -402,7 +402,7 @@ class Executing(WorkerService):
         return 0.0 if self._reported_at_s is None else time.monotonic() - self._reported_at_s
 
     def _why_not_ready(self) -> str:
-        is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
+        is_silent = self._report_age_s() > MAX_EXECUTOR_SILENCE_NS / NS_PER_S
         return self._problem or ("a call to the log or the venue hangs" if is_silent else "")
 
     def _exit_if_hung(self) -> str:

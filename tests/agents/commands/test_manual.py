@@ -313,7 +313,7 @@ def test_the_operator_reads_what_risk_decided() -> None:
         (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
     ):
         own = [each for each in scene.send(command) if getattr(each, "request", "") == command.id]
-        assert expected in CommandOutcome(seq=1, taken_seq=1).with_decisions(command, own).sentence(command, 0)
+        assert expected in CommandOutcome(seq=1, processed_seq=1).with_decisions(command, own).sentence(command, 0)
 
 
 @pytest.mark.parametrize("wants", ["LONG", "[Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])

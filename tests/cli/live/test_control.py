@@ -52,7 +52,7 @@ def test_a_command_is_dated_when_it_is_sent(monkeypatch: pytest.MonkeyPatch) -> 
 
     def command(_kafka: object, given: Command, _wait_s: float) -> CommandOutcome:
         sent.append(given)
-        return CommandOutcome(seq=1, taken_seq=1)
+        return CommandOutcome(seq=1, processed_seq=1)
 
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     typed = KillSwitchPulled(**envelope("btc", "kill", "ann") | {"occurred_at": at(0), "observed_at": at(0)})
@@ -156,7 +156,7 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
 def test_a_command_becomes_its_event(
     typed: str, kind: str, fields: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sent = Mock(return_value=CommandOutcome(refused="no"))
+    sent = Mock(return_value=CommandOutcome(refusal="no"))
     monkeypatch.setattr("quorum.streams.ops.commands.command", sent)
     monkeypatch.setattr("quorum.cli.live.books.running_desk", lambda _: None)
     refusal(*typed.split(), "--reason", "why", "--operator", "ann")

@@ -21,7 +21,7 @@ from quorum.schemas.events.operations import AlertRaised, ExecutorReported, Proc
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
-from quorum.streams.ops.status import document
+from quorum.streams.ops.status import status_json
 from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.agents.builders import BTC, at
 from tests.support.cli.commands import quorum
@@ -38,7 +38,7 @@ def shown(overview: Overview, now: int = NOW, width: int = 80) -> str:
 
 
 def books(overview: Overview) -> list[dict[str, object]]:
-    read: list[dict[str, object]] = json.loads(json.dumps(document(overview, NOW)))["books"]
+    read: list[dict[str, object]] = json.loads(json.dumps(status_json(overview, NOW)))["books"]
     return read
 
 
@@ -55,7 +55,7 @@ def busy() -> Overview:
         event(AlertRaised, 18, severity="warning", text=HOSTILE),
     ):
         overview.apply(each)
-    overview.at_end_of_journal({"b": 1019}, NOW)
+    overview.record_journal_ends({"b": 1019}, NOW)
     return overview
 
 
@@ -112,7 +112,7 @@ def test_a_stopped_book_shows_the_failed_agent_and_error() -> None:
 
 def test_unknown_values_are_null_instead_of_zero() -> None:
     overview = Overview()
-    overview.at_end_of_journal({"b": 5}, NOW)
+    overview.record_journal_ends({"b": 5}, NOW)
     (book,) = books(overview)
     for field in ("seq", "lag", "entry_at", "age_s", "equity", "cash", "alert"):
         assert book[field] is None, field
@@ -140,7 +140,7 @@ def test_status_without_books_says_that_none_is_running() -> None:
 def test_a_partially_read_journal_is_marked() -> None:
     overview = busy()
     assert "only the newest records" not in shown(overview)
-    overview.partial.add(partition_of("b"))
+    overview.partly_read_partitions.add(partition_of("b"))
     assert "only the newest records" in shown(overview)
     assert books(overview)[0]["partial"] is True
 
@@ -162,9 +162,13 @@ def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(
     positions = {name: Decimal(quantity) for name, quantity in held.items()}
     gross = sum(positions.values(), Decimal(0))
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=gross, positions=positions))
-    (view,) = overview.in_order()
+    (view,) = overview.sorted_views()
     view.has_settings = True
-    assert (books(overview)[0]["positions"], view.knows_positions, view.projects_positions) == (held, True, False)
+    assert (books(overview)[0]["positions"], view.knows_positions, view.projection_has_all_positions) == (
+        held,
+        True,
+        False,
+    )
     text = shown(overview, width=200)
     assert ("-0.25" in text, "#lost-topic" in text) == (False, True)
 
@@ -187,7 +191,7 @@ def test_a_kill_does_not_ask_to_close_what_only_portfolio_still_shows() -> None:
     log.newest.return_value = [[lost]]
     for each in (kill, lost, msgspec.structs.replace(processed(20), gross_quantity=Decimal(0), positions={})):
         overview.apply(each)
-    overview.at_end_of_journal({"b": 20}, NOW)
+    overview.record_journal_ends({"b": 20}, NOW)
     assert (wait_for_effect(log, kill, 1, 0).status, books(overview)[0]["state"]) == ("done", "killed")
 
 
@@ -200,7 +204,7 @@ def test_a_kill_is_not_done_while_the_desk_holds_what_portfolio_has_lost() -> No
     overview.apply(kill)
     for gross, status, state in ((2, "closing", "closing"), (0, "done", "killed")):
         overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
-        overview.at_end_of_journal({"b": 20}, NOW)
+        overview.record_journal_ends({"b": 20}, NOW)
         assert (wait_for_effect(log, kill, 1, 0).status, books(overview)[0]["state"]) == (status, state)
 
 
@@ -246,7 +250,7 @@ def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
     overview = Overview()
     overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
     overview.apply(processed(20))
-    overview.at_end_of_journal({"b": 20}, NOW)
+    overview.record_journal_ends({"b": 20}, NOW)
     assert "b: REAL MONEY at binance" in shown(overview)
     assert "no executor reports from binance" in shown(overview)
     for minute, problem, state in ((19, "", "no venue"), (20, "", "running"), (20, "timed out", "no venue")):

@@ -36,7 +36,7 @@ def kill(**steps: mock.Mock) -> CommandOutcome:
 )
 def test_a_failure_after_sending_leaves_the_effect_unknown(step: str, error: type[Exception], status: str) -> None:
     outcome = kill(**{step: mock.Mock(side_effect=error("gone"))})
-    assert (outcome.status, outcome.unknown) == (status, "gone")
+    assert (outcome.status, outcome.watch_error) == (status, "gone")
     assert "may have taken effect" in outcome.sentence(KILL, 1)
     assert "POSITIONS MAY STILL BE OPEN" in outcome.sentence(KILL, 1)
 

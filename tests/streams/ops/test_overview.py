@@ -31,7 +31,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.ops.overview import Overview
-from quorum.streams.ops.status import document
+from quorum.streams.ops.status import status_json
 from quorum.streams.transports.kafka.settings import partition_of
 from tests.support.agents.builders import BTC, T0, at
 from tests.support.streams.overview import command, event, overview, processed
@@ -40,8 +40,8 @@ from tests.support.streams.overview import command, event, overview, processed
 def state(overview: Overview) -> str:
     """Return the state of `b` right after the last entry that its desk has processed."""
     view = overview.books["b"]
-    overview.at_end_of_journal({"b": view.seq or 0}, view.entry_at)
-    return view.state(view.entry_at)
+    overview.record_journal_ends({"b": view.seq or 0}, view.desk_time)
+    return view.state(view.desk_time)
 
 
 DAY = [
@@ -72,8 +72,8 @@ DAY = [
 
 def test_summarizes_a_day_of_events() -> None:
     view = overview(DAY).books["b"]
-    assert (view.seq, view.entry_at, state(overview(DAY))) == (10, at(10), "closing")
-    [shown] = msgspec.to_builtins(document(overview(DAY), at(10))["books"])
+    assert (view.seq, view.desk_time, state(overview(DAY))) == (10, at(10), "closing")
+    [shown] = msgspec.to_builtins(status_json(overview(DAY), at(10))["books"])
     assert (shown["equity"], shown["cash"], shown["positions"]) == ("1002", "1000", {"ETH": "-1"})
     assert shown["breakers"] == {f"flash_move {BTC}": T0}
     assert [each["id"] for each in shown["orders"]] == ["o2"]
@@ -97,7 +97,7 @@ def test_topic_order_and_duplicates_do_not_change_the_overview(seed: int) -> Non
         shuffled.append(by_topic[topic].pop(0))
         if not by_topic[topic]:
             del by_topic[topic]
-    assert document(overview(shuffled), at(10)) == document(overview(DAY), at(10))
+    assert status_json(overview(shuffled), at(10)) == status_json(overview(DAY), at(10))
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_a_failed_book_is_stopped_until_it_passes_the_failed_entry() -> None:
     failed = event(ProcessingFailed, 7, agent="risk", error="ZeroDivisionError")
     seen = overview([processed(6), failed])
     assert state(seen) == "stopped"
-    assert "risk failed at record 7" in seen.books["b"].stopped
+    assert "risk failed at record 7" in seen.books["b"].stop_reason
     seen.apply(processed(6))
     assert state(seen) == "stopped"
     seen.apply(processed(7))
@@ -155,15 +155,15 @@ def test_a_flagged_text_waits_until_it_is_decided_or_expires(decision: Event) ->
     seen = overview([FLAGGED, event(NewsFlagged, 5, cause="t0", expires_at=0)])
     seen.apply(event(NewsVetted, 6, cause="t1", text=""))
     view = seen.books["b"]
-    assert [each.cause for each in view.to_review(at(10))] == ["t1"]
-    assert view.to_review(at(10.1)) == []
+    assert [each.cause for each in view.texts_to_review(at(10))] == ["t1"]
+    assert view.texts_to_review(at(10.1)) == []
     seen.apply(decision)
-    assert view.to_review(at(9)) == []
+    assert view.texts_to_review(at(9)) == []
     seen.apply(FLAGGED)
-    assert view.to_review(at(9)) == []
+    assert view.texts_to_review(at(9)) == []
     other = event(NewsFlagged, 5, cause="t1", book="other", key="other", expires_at=at(10))
     seen.apply(other)
-    assert [each.cause for each in seen.books["other"].to_review(at(9))] == ["t1"], "each book decides for itself"
+    assert [each.cause for each in seen.books["other"].texts_to_review(at(9))] == ["t1"], "each book decides for itself"
 
 
 ASKED = event(ConfirmationRequested, 5, id="c1", proposal="p1", expires_at=at(10))
@@ -179,21 +179,21 @@ ASKED = event(ConfirmationRequested, 5, id="c1", proposal="p1", expires_at=at(10
 def test_a_trade_awaits_confirmation_until_it_is_decided_or_expires(answer: Event) -> None:
     seen = overview([ASKED])
     view = seen.books["b"]
-    assert [each.id for each in view.waiting(at(9))] == ["c1"]
-    assert view.waiting(at(10)) == []
+    assert [each.id for each in view.open_confirmations(at(9))] == ["c1"]
+    assert view.open_confirmations(at(10)) == []
     seen.apply(answer)
-    assert view.waiting(at(9)) == []
+    assert view.open_confirmations(at(9)) == []
     seen.apply(ASKED)
-    assert view.waiting(at(9)) == []
+    assert view.open_confirmations(at(9)) == []
 
 
 def test_a_trade_still_waits_after_an_answer_that_risk_has_not_acted_on() -> None:
     seen = overview([ASKED, command(TradeConfirmed, 6, confirmation="c1"), event(TradeRejected, 6, proposal="p2")])
-    assert len(seen.books["b"].waiting(at(9))) == 1
+    assert len(seen.books["b"].open_confirmations(at(9))) == 1
 
 
 @pytest.mark.parametrize(
-    ("processed_seq", "journal_seq", "journal_at", "expected"),
+    ("processed_seq", "journal_seq", "journal_written_at", "expected"),
     [
         (20, 20, 20, "paused"),
         (20, 25, 20, "paused"),
@@ -206,13 +206,13 @@ def test_a_trade_still_waits_after_an_answer_that_risk_has_not_acted_on() -> Non
     ],
 )
 def test_shows_whether_a_book_has_no_worker_or_is_behind(
-    processed_seq: int | None, journal_seq: int | None, journal_at: int | None, expected: str
+    processed_seq: int | None, journal_seq: int | None, journal_written_at: int | None, expected: str
 ) -> None:
     begun = event(BookChanged, 1, settings="{}")
     seen = overview([begun, command(BookPaused, 2), *([] if processed_seq is None else [processed(processed_seq)])])
-    if journal_seq is not None and journal_at is not None:
-        seen.at_end_of_journal({"b": journal_seq}, at(journal_at))
-    (view,) = seen.in_order()
+    if journal_seq is not None and journal_written_at is not None:
+        seen.record_journal_ends({"b": journal_seq}, at(journal_written_at))
+    (view,) = seen.sorted_views()
     assert view.state(at(20.1)) == expected
 
 
@@ -233,8 +233,8 @@ def test_shows_an_unanswered_order(settings: str, waited_s: int, expected: str) 
 
 def test_shows_retired_books_only_on_request() -> None:
     seen = overview([event(BookChanged, 1, settings="{}"), event(BookRetired, 7), processed(7)])
-    assert seen.in_order() == []
-    (view,) = seen.in_order(retired=True)
+    assert seen.sorted_views() == []
+    (view,) = seen.sorted_views(retired=True)
     assert view.state(at(5_000)) == "retired"
 
 
@@ -289,7 +289,7 @@ def test_todays_profit_counts_from_midnight(events: list[Event], now: float, exp
     again = [*events, *(each for each in events if isinstance(each, EquityMarked))]
     for sequence in (events, again):
         seen = Overview()
-        seen.partial.add(partition_of("b"))
+        seen.partly_read_partitions.add(partition_of("b"))
         for each in sequence:
             seen.apply(each)
         assert seen.books["b"].profit_today(at(now)) == expected
@@ -309,15 +309,15 @@ def test_todays_profit_counts_from_the_start_of_a_new_book() -> None:
 def test_lag_is_the_number_of_unprocessed_journal_entries() -> None:
     assert overview([processed(8)]).books["b"].lag is None
     seen = overview([processed(8)])
-    seen.at_end_of_journal({"b": 12, "c": 3}, at(12))
-    seen.at_end_of_journal({"b": 11, "c": 3}, at(11))
+    seen.record_journal_ends({"b": 12, "c": 3}, at(12))
+    seen.record_journal_ends({"b": 11, "c": 3}, at(11))
     assert seen.books["b"].lag == 4
     assert (seen.books["c"].lag, seen.books["c"].seq) == (None, None)
 
 
 def test_does_not_show_a_book_known_only_from_a_command() -> None:
     seen = overview([command(BookPaused, 1, key="misspelt"), processed(1)])
-    assert [view.book for view in seen.in_order()] == ["b"]
+    assert [view.book for view in seen.sorted_views()] == ["b"]
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ def test_a_stop_counts_from_the_fill_of_its_entry(events: list[Event]) -> None:
 
 
 def test_a_late_copy_does_not_revive_an_order_whose_end_was_not_read() -> None:
-    assert not overview(COPIES).books["b"].working_orders
+    assert not overview(COPIES).books["b"].working_order_count
 
 
 def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -120,7 +120,7 @@ def test_the_stop_is_unknown_if_the_desk_has_orders_that_were_not_read() -> None
 def test_the_api_shows_a_copied_stop_but_hands_it_to_no_executor() -> None:
     follower = EmbeddedFollower(Mock(), 60)
     follower._on_output(event(BookChanged, 1, settings=msgspec.json.encode(make_book(name="b")).decode()))
-    follower._on_entries([*COPIES, ACCEPTED, FILL])
+    follower._on_journal_records([*COPIES, ACCEPTED, FILL])
     follower._on_output(processed(6))
     follower.apply([])
     assert levels(follower.timelines["b"].state_at(6).orders) == {BTC: "92"}

@@ -66,7 +66,7 @@ BUGS = {
         "sequencer", 0, "streams.workers.sequencer.refused_fills", "if topic not in (FILLS, PAPER_FILLS) or", "if 1 or"
     ),
     "kill-forgets-refused-fills": Bug(
-        "desk", 0, "streams.ops.commands", "unbooked_positions=tuple(view.doubts)", "unbooked_positions=()"
+        "desk", 0, "streams.ops.commands", "unbooked_positions=tuple(view.unbooked_positions)", "unbooked_positions=()"
     ),
 }
 

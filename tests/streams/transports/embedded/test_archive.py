@@ -213,7 +213,7 @@ def test_a_start_reads_no_part_and_shows_what_a_reader_of_everything_does(rig: R
     with patch.object(Lake, "read", side_effect=LogError("S3 is down")) as read:
         with rig.log.watcher() as watcher:
             assert vars(watcher.overview.books[BOOK.name].projection) == vars(view.projection)
-            assert watcher.overview.books[BOOK.name].command == "paused"
+            assert watcher.overview.books[BOOK.name].commanded_status == "paused"
         rig.restart()
         rig.trade(2)
         assert len([*rig.log.newest_in_streams([(TradeTicked, BTC)])]) == store.PAGE_ROWS

@@ -65,7 +65,7 @@ def test_a_refused_edit_leaves_the_book_as_it_was(rig: Rig, capsys: pytest.Captu
 
 def test_a_refusal_by_the_desk_ends_only_a_new_book(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     start = restart(rig, EDITED)
-    with patch("quorum.streams.ops.commands.command", return_value=CommandOutcome(refused="no")):
+    with patch("quorum.streams.ops.commands.command", return_value=CommandOutcome(refusal="no")):
         _start(rig.log, start)
         with pytest.raises(QuorumError):
             _start(rig.log, start._replace(running=None))

@@ -41,7 +41,7 @@ from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, requests_of
 from quorum.schemas.topics import ORDERS, VERDICTS
-from quorum.streams.ops.change_preview import effects
+from quorum.streams.ops.change_preview import change_effects
 from quorum.streams.ops.live_timelines import READ
 from quorum.streams.supervisor.restart_loop import Threads
 from quorum.streams.transports.embedded import log as embedded_log
@@ -298,7 +298,7 @@ def test_the_preview_of_a_change_says_whether_a_position_stays(change: dict[str,
     changed = replace(book, instruments=(replace(book.instruments[0], **change), *book.instruments[1:]))
     with running(book) as rig:
         rig.trade(6, 1_000)
-        assert [line.split()[0] for line in effects(rig.log, book, changed) if "a position of" in line] == [verb]
+        assert [line.split()[0] for line in change_effects(rig.log, book, changed) if "a position of" in line] == [verb]
 
 
 def test_a_change_leaves_a_limit_exit_working() -> None:

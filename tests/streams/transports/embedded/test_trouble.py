@@ -173,7 +173,7 @@ def test_a_kill_names_what_a_refused_fill_has_left_at_the_venue_until_the_book_i
         assert f"14 {BTC} at the venue" in outcome.sentence(rig.events(KillSwitchPulled)[0], 30)
         rig.command(BookResumed)
         rig.trade(2, 1000.0)
-        assert view_of(rig).doubts == []
+        assert view_of(rig).unbooked_positions == []
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -284,7 +284,7 @@ def test_a_book_whose_prices_are_held_is_not_running_and_a_resume_settles_the_do
         assert view_of(rig).state(rig.now) == "stale prices"
         with closing(rig.log.follower(60)) as shown_on_the_page:
             shown_on_the_page.catch_up()
-            assert shown_on_the_page.overview.books[PAPER.name].held_back == ["held back"]
+            assert shown_on_the_page.overview.books[PAPER.name].withheld_price_reasons == ["held back"]
         assert finding(rig, PAPER, priced_at) == "no shares"
 
         rig.now += NS_PER_S
@@ -293,4 +293,4 @@ def test_a_book_whose_prices_are_held_is_not_running_and_a_resume_settles_the_do
         assert finding(rig, PAPER, priced_at) == "no split"
         assert finding(rig, PAPER, rig.now) == "no shares"
         rig.trade(2, 660.0)
-        assert not view_of(rig).held_back
+        assert not view_of(rig).withheld_price_reasons

@@ -22,7 +22,10 @@ def kill(**steps: mock.Mock) -> CommandOutcome:
     working = {"publisher": mock.Mock(), "_await_outcome": mock.Mock(return_value=CommandOutcome(seq=7))}
     with mock.patch.object(kafka_log, "bounds_of", return_value={}):
         event_log = kafka_log.KafkaLog(Kafka())
-        vars(event_log).update(working | steps)
+        stand_ins = working | steps
+        # A stand-in for a method that no longer exists would let the real one connect to a broker.
+        assert all(hasattr(event_log, name) for name in stand_ins)
+        vars(event_log).update(stand_ins)
         return command(event_log, KILL, 1, sign=False)
 
 

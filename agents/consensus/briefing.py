@@ -38,8 +38,9 @@ def _brief_for(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | 
 
     # In a second round the prompt ends with the voters' opinions, and each model may see different ones.
     has_opinions = type(prompt[-1]) is OpinionPart
-    has_all_inputs = settings.inputs == INPUTS
-    if has_all_inputs and not (settings.role or model_template or hides_texts or has_opinions):
+    has_custom_wording = bool(settings.role or model_template)
+    sees_less = settings.inputs != INPUTS or hides_texts
+    if not (has_custom_wording or sees_less or has_opinions):
         return None
 
     brief = Brief(

@@ -124,8 +124,11 @@ def rebuild_candles(desk: Desk, instrument: InstrumentState, history: Sequence[C
 
 
 def record_past_split(desk: Desk, instrument_name: str, split_at: int) -> None:
-    """Remember a split from before the book's start, after which an older number of shares no longer fits the price."""
-    if split_at != 0 and desk.derived(PromptCharts).optional_series:
+    """Remember an instrument's last split before the book's start, if prompts show company figures. 0 means none.
+
+    A number of shares that was reported before that split no longer fits the price, so prompts must not use it.
+    """
+    if split_at != 0 and SHARES in desk.derived(PromptCharts).optional_series:
         desk.voting.past_splits[instrument_name] = split_at
 
 
@@ -133,6 +136,7 @@ def adjust_candles(voting: Voting, action: CorporateActionApplied) -> None:
     """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
     def adjusted(candle: Candle) -> Candle:
+        """Return a candle with its prices times the action's factor, and after a split its volume divided by that."""
         rescaled = candle.of_shares(action.factor)
         return rescaled if action.action == "split" else replace(rescaled, volume=candle.volume)
 

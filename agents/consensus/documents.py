@@ -3,6 +3,7 @@
 If the search fails or takes a third of the voters' time, they are asked without passages, and an alert says so.
 """
 
+from collections.abc import Sequence
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -85,27 +86,33 @@ def record_passages(desk: Desk, retrieved: PassagesRetrieved) -> None:
     if not (search and settings):
         return
     instrument_name = retrieved.key
-    is_awaited = instrument_name in search.passages and search.passages[instrument_name] is None
-    if not is_awaited:
+    awaited_instruments = [name for name, passages in search.passages.items() if passages is None]
+    if instrument_name not in awaited_instruments:  # a repeated or stray result
         return
 
-    allowed_sources = [source.casefold() for source in desk.book.text.sources]  # an empty list allows all
-    accepted = []
-    for passage in retrieved.passages[: settings.passages]:
-        is_allowed_source = not allowed_sources or passage.source.casefold() in allowed_sources
-        predates_question = passage.observed_at <= search.draft.observed_at  # a newer one would be look-ahead
-        vetted = _vetted_passage(passage) if is_allowed_source and predates_question else None
-        if vetted:
-            accepted.append(vetted)
-        else:
-            _alert_missing_passages(desk, f"{passage.cites} is not known yet, of an unlisted source, or an injection")
-    search.passages[instrument_name] = tuple(accepted)
-
+    first_passages = retrieved.passages[: settings.passages]
+    search.passages[instrument_name] = _usable_passages(desk, first_passages, asked_at=search.draft.observed_at)
     if retrieved.failure:
         _alert_missing_passages(desk, retrieved.failure)
-    is_complete = None not in search.passages.values()
-    if is_complete:
+
+    was_last_awaited = awaited_instruments == [instrument_name]
+    if was_last_awaited:
         _ask_with_passages(desk, retrieved.question)
+
+
+def _usable_passages(desk: Desk, passages: Sequence[Passage], *, asked_at: int) -> tuple[Passage, ...]:
+    """Return, cleaned, the document passages that a question may show to the models. Warn if any is left out."""
+    allowed_sources = [source.casefold() for source in desk.book.text.sources]  # an empty list allows all
+    usable = []
+    for passage in passages:
+        is_allowed_source = not allowed_sources or passage.source.casefold() in allowed_sources
+        predates_question = passage.observed_at <= asked_at  # a newer one would be look-ahead
+        vetted = _vetted_passage(passage) if is_allowed_source and predates_question else None
+        if vetted:
+            usable.append(vetted)
+        else:
+            _alert_missing_passages(desk, f"{passage.cites} is not known yet, of an unlisted source, or an injection")
+    return tuple(usable)
 
 
 @lru_cache(1024)

@@ -18,6 +18,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.agents.state.accuracy import Accuracy
 from quorum.agents.state.consensus import NO_MODEL, Call, InstrumentCalls, OutcomesState
+from quorum.agents.state.ingestion import MarketState
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle, grace_ns
@@ -103,18 +104,6 @@ def _open_baseline_call(desk: Desk, instrument: InstrumentState, verdict: Verdic
 
 def _baseline_call(desk: Desk, instrument: InstrumentState, call_id: str, question_id: str) -> Call:
     """Build a BUY of no model, made now, which measures the price move over the horizon that questions name."""
-    market = instrument.market
-
-    # An order that follows a bar at once still gets the next bar's open, so a call that is made then starts there too.
-    tradable_from = desk.now
-    if market.row:
-        last_event_kind, *_ = market.row
-        if last_event_kind == BAR:
-            last_bar = scoring.span_of_row(market.row, market.price)
-            bar_length_s = (last_bar.ended_at - last_bar.began_at) // NS_PER_S
-            if desk.now - last_bar.ended_at < grace_ns(bar_length_s):
-                tradable_from = market.priced_at
-
     return Call(
         id=call_id,
         question=question_id,
@@ -123,10 +112,28 @@ def _baseline_call(desk: Desk, instrument: InstrumentState, call_id: str, questi
         action="BUY",
         confidence=0.0,
         made_at=desk.now,
-        tradable_from=tradable_from,
+        tradable_from=_tradable_from(instrument.market, desk.now),
         horizon_ns=horizon_min(desk.book) * NS_PER_MIN,
-        regime=regime_of(market),
+        regime=regime_of(instrument.market),
     )
+
+
+def _tradable_from(market: MarketState, now: int) -> int:
+    """Return the time from which a price can start a call that is made now. That is usually `now`.
+
+    A live bar arrives a little after its end, when the next one has already begun. An order that follows it at once
+    still gets that next bar's open, so a call that is made within this grace period starts there too.
+    """
+    if not market.row:  # no market event has come yet
+        return now
+    last_event_kind, *_ = market.row
+    if last_event_kind != BAR:
+        return now
+
+    last_bar = scoring.span_of_row(market.row, market.price)
+    bar_length_s = (last_bar.ended_at - last_bar.began_at) // NS_PER_S
+    has_bar_just_ended = now - last_bar.ended_at < grace_ns(bar_length_s)
+    return market.priced_at if has_bar_just_ended else now
 
 
 def _open_call(outcomes: OutcomesState, call: Call) -> None:
@@ -229,11 +236,6 @@ def _publish_outcome(desk: Desk, call: Call) -> None:
         best_return = 1.0 - low_ratio
         worst_return = 1.0 - high_ratio
 
-    # A holiday does not make a call's timeframe longer, but a bar that is longer than its horizon does.
-    elapsed_ns = call.ended_at - call.running_since
-    horizon_ns = call.horizon_ns or elapsed_ns  # a call of 0.4.0 has none
-    timeframe_ns = max(horizon_ns, min(elapsed_ns, desk.bar_s * NS_PER_S))
-
     outcome = desk.emit(
         OutcomeMeasured,
         call.instrument,
@@ -252,7 +254,7 @@ def _publish_outcome(desk: Desk, call: Call) -> None:
         correct=is_correct,
         best_pct=100.0 * best_return,
         worst_pct=100.0 * worst_return,
-        timeframe=TIMEFRAMES[timeframe_index(timeframe_ns // NS_PER_MS)],
+        timeframe=TIMEFRAMES[timeframe_index(_nominal_duration_ns(call, desk.bar_s) // NS_PER_MS)],
         regime=call.regime,
     )
 
@@ -265,6 +267,17 @@ def _publish_outcome(desk: Desk, call: Call) -> None:
         accuracy.add(outcome, was_correct=call.was_correct)
     call.outcome_id = outcome.id
     call.was_correct = outcome.correct
+
+
+def _nominal_duration_ns(call: Call, bar_s: int) -> int:
+    """Return the duration by which a finished call is grouped with others into a timeframe.
+
+    That is its horizon, and not the time that has passed, which a holiday would extend. But a call cannot end within
+    a bar, so if a bar is longer than the horizon, the time that has passed counts, up to one bar.
+    """
+    elapsed_ns = call.ended_at - call.running_since
+    horizon_ns = call.horizon_ns or elapsed_ns  # a call that was saved by 0.4.0 has none
+    return max(horizon_ns, min(elapsed_ns, bar_s * NS_PER_S))
 
 
 # Late data

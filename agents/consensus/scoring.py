@@ -52,11 +52,13 @@ def span_of_candle(instrument: InstrumentState, bar: Candle) -> PriceSpan:
 
 def advance_calls(calls: InstrumentCalls, span: PriceSpan, clock: Clock) -> bool:
     """Start, update and end an instrument's open calls with the next bar or tick. Return whether any is over now."""
-    # Most prices neither start nor end a call, and count in full for all. For speed, they only widen a shared range.
+    # A shortcut for speed. Most prices come after every call's start, and before any call ends or sees a new day. They
+    # can only change the calls' highs and lows, so they are gathered once for all.
     if span.ended_at < calls.unchanged_until and span.began_at >= calls.last_started_at:
         widen_pending_range(calls, span.high, span.low)
         return False
 
+    # Otherwise each call gets the prices gathered so far, and then this span. It may start and end in the same span.
     flush_pending_range(calls)
     unfinished = [call for call in calls.open if not call.is_over]
     _start_calls([call for call in unfinished if call.awaited_start_price], span, clock)
@@ -65,14 +67,20 @@ def advance_calls(calls: InstrumentCalls, span: PriceSpan, clock: Clock) -> bool
             _advance_call(call, span)
     still_unfinished = [call for call in unfinished if not call.is_over]
 
-    # The shortcut above holds until a call ends or a new day opens, and not at all while a call waits to start.
-    next_midnight = (span.began_at // NS_PER_DAY + 1) * NS_PER_DAY
-    change_times = [
-        0 if call.awaited_start_price else min(call.horizon_ends_at, next_midnight) for call in still_unfinished
-    ]
-    calls.unchanged_until = min(change_times, default=NEVER)
+    calls.unchanged_until = _next_change_at(still_unfinished, span.began_at)
     calls.last_started_at = max((call.started_at for call in still_unfinished), default=0)
     return len(still_unfinished) < len(unfinished)
+
+
+def _next_change_at(unfinished: Sequence[Call], last_price_at: int) -> int:
+    """Return the time from which a price can start or end one of these calls, or open a new UTC day for it."""
+    next_midnight = (last_price_at // NS_PER_DAY + 1) * NS_PER_DAY
+    earliest = NEVER
+    for call in unfinished:
+        if call.awaited_start_price:
+            return 0  # any price may start it
+        earliest = min(earliest, call.horizon_ends_at, next_midnight)
+    return earliest
 
 
 def _start_calls(unstarted: Sequence[Call], span: PriceSpan, clock: Clock) -> None:
@@ -82,10 +90,11 @@ def _start_calls(unstarted: Sequence[Call], span: PriceSpan, clock: Clock) -> No
     # A call that was saved by 0.4.0 has no `tradable_from`.
     starting = [call for call in unstarted if span.began_at >= (call.tradable_from or call.made_at)]
 
-    # Of one voter's calls that start together, as after a weekend, only the newest counts. Baseline calls all do.
+    # Of one voter's calls that start together, as after a weekend, only the newest counts.
+    # A call of `NO_MODEL` is a baseline, which measures the plain price move after its question, and always counts.
     newest_by_model = {call.model: call for call in starting}
     for call in starting:
-        call.awaited_start_price = ""
+        call.awaited_start_price = ""  # it awaits none any more, which marks it as started
         call.is_superseded = call.model != NO_MODEL and call is not newest_by_model[call.model]
         call.started_at = span.began_at
         call.horizon_ends_at = clock.after(span.began_at, call.horizon_ns)  # in trading time

@@ -114,8 +114,33 @@ def _expression_source(expression: str, instrument_names: tuple[str, ...], bar_s
     """
     from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
-    # A final `.of(...)` chooses the instrument, and `.every(...)` the length of the candles. Both are peeled off.
-    series = series_of(expression)
+    series, instrument_index, bar_s = _split_off_modifiers(series_of(expression), instrument_names, bar_s)
+
+    # The expression is compiled, for any one instrument, into a graph of computations that shows what it reads.
+    graph = Graph(instrument_names[:1], bar_s)
+    result_node = graph.number(expression, series, timeframe=0)  # on bars of `bar_s`; it must give one number per bar
+
+    # A prompt can show an external series only by itself: with no computation on it, and no default value.
+    external_series_defaults = list(graph.series.values())
+    is_plain_external_series = len(graph.nodes) == 1 and external_series_defaults == [None]
+    if is_plain_external_series:
+        return SlotSource(expression, instrument_index, bar_s, candle_count=0, series=graph.nodes[0].name)
+
+    reads_more_than_candles = graph.reads("member", "tone", "published", "position") or graph.dividends
+    if reads_more_than_candles:
+        raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
+    candle_count = _candles_needed(graph, result_node, bar_s)
+    return SlotSource(expression, instrument_index, bar_s, candle_count, indicator=series)
+
+
+def _split_off_modifiers(
+    series: Series, instrument_names: tuple[str, ...], bar_s: int
+) -> tuple[Series, int | None, int]:
+    """Split an expression such as `rsi(14).every("1h").of("SPY")` into its indicator, instrument index and bar length.
+
+    Without `.of` the index is None, and without `.every` the length is `bar_s`. Raises ValueError if either is applied
+    to an input of the indicator, and not to its result.
+    """
     instrument_index = None
     while series.definition in ("every", "of"):
         method = series.definition
@@ -128,27 +153,17 @@ def _expression_source(expression: str, instrument_names: tuple[str, ...], bar_s
         raise ValueError(
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
-
-    # The expression's graph of computations shows what it reads. An external series is its only node.
-    graph = Graph(instrument_names[:1], bar_s)
-    result_node = graph.number(expression, series, 0)
-    is_external_series = len(graph.nodes) == 1 and [*graph.series.values()] == [None]
-    if is_external_series:
-        return SlotSource(expression, instrument_index, bar_s, candle_count=0, series=graph.nodes[0].name)
-
-    reads_more_than_candles = graph.reads("member", "tone", "published", "position") or graph.dividends
-    if reads_more_than_candles:
-        raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
-    candle_count = _candles_needed(graph, result_node, bar_s)
-    return SlotSource(expression, instrument_index, bar_s, candle_count, indicator=series)
+    return series, instrument_index, bar_s
 
 
 def _candles_needed(graph: Graph, indicator_node: NodeInput, bar_s: int) -> int:
     """Return how many candles to store for an indicator in a prompt. Raises ValueError if it needs too many."""
     # The indicator is computed anew for each question, so its whole warm-up must be stored.
-    (warm_up_bars,) = bars_until_warm(Indicators(graph), [indicator_node], [0.0], 0)
+    no_price_yet = [0.0]  # for the graph's one instrument
+    (warm_up_bars,) = bars_until_warm(Indicators(graph), [indicator_node], closes=no_price_yet, now_s=0)
 
-    # An indicator that knows the time of day, such as a VWAP, needs all of a day.
+    # An indicator that knows the time of day, such as a VWAP, needs all of a day. It is recognized by the time zone's
+    # table of offsets, which it gets as `Constants`.
     reads_clock = any(type(argument) is Constants for node in graph.nodes for argument in node.arguments)
     day_bars = _LONGEST_DAY_S // bar_s if reads_clock else 0
     if max(warm_up_bars, day_bars) > MAX_CANDLES:

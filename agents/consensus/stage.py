@@ -96,7 +96,10 @@ def on_timer(desk: Desk) -> Sequence[VoteResult]:
 
 
 def on_late_action(desk: Desk, instrument: InstrumentState, action: CorporateActionTaken) -> None:
-    """Correct the scores that a split or a dividend has spoiled, because later prices came before it."""
+    """Correct the scores of calls when a split or a dividend is reported late, after the prices that reflect it.
+
+    Until then, the calls have counted its price jump as a move of the market.
+    """
     if action.action in ("split", "dividend"):
         outcomes.correct_for_late_action(desk, instrument, action)
 
@@ -132,19 +135,30 @@ def _on_history(desk: Desk, history: HistoryGiven) -> None:
     instrument = desk.instruments.get(history.instrument)
     has_books_bar_length = history.interval_ns == desk.bar_s * NS_PER_S
     if instrument and has_books_bar_length:
-        # A candle needs its open and its time, which a history may lack.
-        bars = [bar for bar in candles_in(history) if bar.open and 0 < bar.start * NS_PER_S < desk.now]
-        if not history.revises:
-            chart.rebuild_candles(desk, instrument, bars)
-        elif is_valid_revision(instrument.market, history):
-            chart.rebuild_candles(desk, instrument, bars)
-            outcomes.restore_past_calls(desk, instrument, history.calls)
-            outcomes.rescore(desk, instrument, bars)
+        _apply_past_bars(desk, instrument, history)
         chart.record_past_split(desk, instrument.name, history.split_at)
 
     for reading in history.readings:
         if reading.observed_at <= desk.now:  # a later one would be look-ahead
             chart.store_reading(desk, reading)
+
+
+def _apply_past_bars(desk: Desk, instrument: InstrumentState, history: HistoryGiven) -> None:
+    """Rebuild the prompts' candles from a history's bars. If they correct earlier bars, also score the calls again."""
+    bars = []
+    for bar in candles_in(history):
+        is_complete = bar.open != 0.0 and bar.start > 0  # a history may lack either, which gives 0
+        has_begun = bar.start * NS_PER_S < desk.now  # a later one would be look-ahead
+        if is_complete and has_begun:
+            bars.append(bar)
+
+    is_correction = history.revises
+    if is_correction and not is_valid_revision(instrument.market, history):
+        return
+    chart.rebuild_candles(desk, instrument, bars)
+    if is_correction:
+        outcomes.restore_past_calls(desk, instrument, history.calls)
+        outcomes.rescore(desk, instrument, bars)
 
 
 def _adjust_prices(voting: Voting, action: CorporateActionApplied) -> None:

@@ -21,7 +21,7 @@ from quorum.agents.goals.votes import expected_weights
 from quorum.agents.policy.suggested_levels import without_implausible_levels
 from quorum.agents.rollout.trials import panel_of
 from quorum.agents.state.accuracy import EQUAL_WEIGHT, sum_ints, vote_weights
-from quorum.agents.state.consensus import OpenQuestion, earliest_deadline, takes_side, voting_setup
+from quorum.agents.state.consensus import OpenQuestion, TallyState, Voting, earliest_deadline, takes_side, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
@@ -70,13 +70,18 @@ def on_settings(desk: Desk, old_book: Book) -> None:
 
 
 def expect_votes(desk: Desk, asked: QuestionAsked) -> None:
-    """Start collecting votes on a question that has been sent to the models."""
+    """Start collecting votes on a question that has been sent to the models.
+
+    A book may have a cheap screening model, which gets each question first and alone. The question is then sent twice,
+    and is opened for votes only the second time, when the other models get it.
+    """
     screening_model = desk.book.analysts.screen
     screening_model_votes = screening_model in desk.book.analysts.models
     tally = desk.voting.tally
 
-    # The screening model is asked first and alone. If it also votes, its answer is kept until the others are asked.
-    if screening_model in asked.models:
+    # If the screening model also votes, its answer is kept until the others are asked.
+    is_screening = screening_model in asked.models
+    if is_screening:
         if screening_model_votes:
             tally.screening_answers[asked.question] = None
         return
@@ -85,13 +90,14 @@ def expect_votes(desk: Desk, asked: QuestionAsked) -> None:
     tally.open_questions[asked.question] = question
     tally.due = min(tally.due, asked.deadline_at)
 
+    # A vote of None is still awaited. The screening model's may have come already.
     if screening_model_votes:
         question.votes[screening_model] = None
         screening_answer = tally.screening_answers.pop(asked.question, None)
         if screening_answer and _is_countable(screening_answer, question):
             _record_vote(desk, screening_answer, question)
 
-    # None marks a vote as awaited. Shadows are asked, but have no vote.
+    # The `shadows` are models on trial, which are asked but have no vote.
     question.votes |= {model: None for model in asked.models if model not in asked.shadows}
 
 
@@ -108,8 +114,10 @@ def _new_open_question(desk: Desk, asked: QuestionAsked) -> OpenQuestion:
             question.price = price.close
             question.atr = price.atr
     if asked.instrument == PORTFOLIO:
-        question.portfolio_instruments = {price.instrument: price.shortable for price in prices}
+        is_shortable_by_instrument = {price.instrument: price.shortable for price in prices}
+        question.portfolio_instruments = is_shortable_by_instrument
 
+    # Each voter's weight is fixed now, so outcomes that are measured during the vote do not change it.
     if settings.weights == "accuracy":
         voters = panel_of(desk, asked.question).voters
         question.vote_weights = vote_weights(voters, desk.voting.tally.accuracy, settings.prior_outcomes)
@@ -239,7 +247,7 @@ def is_disputed(
     # portfolio, though, because every answer may change its weights.
     final_votes = [vote for vote in cast_votes if vote.model not in askable_again]
     is_settled = not question.portfolio_instruments and bool(_winning_votes(settings, final_votes))
-    return do_votes_differ and _make_quorum(settings, cast_votes) and not is_settled
+    return do_votes_differ and _would_be_quorum(settings, cast_votes) and not is_settled
 
 
 def end_first_round(desk: Desk, question_id: str, asked_again: Sequence[str]) -> Sequence[VoteResult]:
@@ -250,7 +258,9 @@ def end_first_round(desk: Desk, question_id: str, asked_again: Sequence[str]) ->
     """
     question = desk.voting.tally.open_questions[question_id]
     for vote in _all_votes(question, missing_reason=MISSED_DEADLINE):
-        question.votes[vote.model] = None if vote.model in asked_again else vote
+        question.votes[vote.model] = None if vote.model in asked_again else vote  # None is awaited again
+
+    # A first round never decides. Without a second one, it counts as the only round, which does.
     question.round = "second" if asked_again else "only"
     return _close_if_decided(desk, question_id, question)
 
@@ -304,7 +314,7 @@ def _emit_result_if_certain(
     cast_votes = cast_votes_on(question)
     awaits_answers = not (is_overdue or all(question.votes.values()))
 
-    if _make_quorum(settings, cast_votes):
+    if _would_be_quorum(settings, cast_votes):
         # Every answer may change a portfolio's weights, whereas an action has won once enough models agree.
         if question.portfolio_instruments:
             return None if awaits_answers else _emit_agreed_weights(desk, question_id, question, cast_votes)
@@ -321,28 +331,13 @@ def _supersede_older(desk: Desk, decided: OpenQuestion) -> Iterator[VoteResult]:
 
     Their late results would otherwise replace a vote on newer data.
     """
-    tally = desk.voting.tally
     instrument_name = decided.instrument
-    votes_by_question: dict[str, tuple[Vote, ...]] = {}
+    votes_by_question = _drop_older_open_questions(desk.voting.tally, decided)
 
-    # The timer is at the earliest deadline of all, so it tells whether any open question is older.
-    if tally.due < decided.deadline_at:
-        for question_id, question in list(tally.open_questions.items()):
-            if question.instrument == instrument_name and question.deadline_at < decided.deadline_at:
-                del tally.open_questions[question_id]
-                votes_by_question[question_id] = _all_votes(question, missing_reason=NOT_NEEDED)
-
-    # An older question may also still wait for the screening model, and so have no votes. Those are kept oldest first.
-    screen = desk.voting.screen
+    # An older question may also still wait for the screening model, and so have no votes.
     decided_asked_at = decided.deadline_at - desk.book.analysts.deadline_s * NS_PER_S
-    for question_id, unscreened in list(screen.unanswered.items()):
-        if unscreened.observed_at >= decided_asked_at:
-            break
-        if unscreened.instrument == instrument_name:
-            del screen.unanswered[question_id]
-            tally.screening_answers.pop(question_id, None)
-            screen.due = earliest_deadline(screen.unanswered.values(), lower_bound=screen.due)
-            votes_by_question[question_id] = ()
+    for question_id in _drop_unscreened_questions(desk.voting, instrument_name, asked_before=decided_asked_at):
+        votes_by_question[question_id] = ()
 
     for question_id, votes in votes_by_question.items():
         yield desk.emit(
@@ -356,11 +351,40 @@ def _supersede_older(desk: Desk, decided: OpenQuestion) -> Iterator[VoteResult]:
         )
 
 
+def _drop_older_open_questions(tally: TallyState, decided: OpenQuestion) -> dict[str, tuple[Vote, ...]]:
+    """Drop the open questions on `decided`'s instrument that have an earlier deadline. Return their votes, by id."""
+    earliest_deadline_at = tally.due
+    if earliest_deadline_at >= decided.deadline_at:  # none is older, which saves the search
+        return {}
+
+    votes_by_question = {}
+    for question_id, question in list(tally.open_questions.items()):
+        if question.instrument == decided.instrument and question.deadline_at < decided.deadline_at:
+            del tally.open_questions[question_id]
+            votes_by_question[question_id] = _all_votes(question, missing_reason=NOT_NEEDED)
+    return votes_by_question
+
+
+def _drop_unscreened_questions(voting: Voting, instrument_name: str, *, asked_before: int) -> list[str]:
+    """Drop an instrument's questions from before a time that still await the screening model. Return their ids."""
+    screen = voting.screen
+    dropped_ids = []
+    for question_id, question in list(screen.unanswered.items()):
+        if question.observed_at >= asked_before:  # they are stored oldest first, so the rest are newer too
+            break
+        if question.instrument == instrument_name:
+            del screen.unanswered[question_id]
+            voting.tally.screening_answers.pop(question_id, None)
+            screen.due = earliest_deadline(screen.unanswered.values(), lower_bound=screen.due)
+            dropped_ids.append(question_id)
+    return dropped_ids
+
+
 def _winning_votes(settings: ConsensusSettings, cast_votes: list[Vote]) -> list[Vote]:
     """Return the votes for the action on which enough models agree, or an empty list if there is none."""
     for action in ACTIONS:
         votes_for_action = [vote for vote in cast_votes if vote.action == action]
-        if _make_quorum(settings, votes_for_action):
+        if _would_be_quorum(settings, votes_for_action):
             return votes_for_action
     return []
 
@@ -378,14 +402,14 @@ def _deciding_fallback_vote(
     awaited = [] if is_overdue else [vote for vote in missing if question.votes[vote.model] is None]
     down = [vote for vote in missing if vote not in awaited]
 
-    is_quorum_still_possible = _make_quorum(settings, cast_votes + awaited)
-    is_outage_to_blame = _make_quorum(settings, cast_votes + down)
+    is_quorum_still_possible = _would_be_quorum(settings, cast_votes + awaited)
+    is_outage_to_blame = _would_be_quorum(settings, cast_votes + down)
     if is_quorum_still_possible or not is_outage_to_blame:
         return None
     return next((vote for vote in cast_votes if vote.model == settings.fallback), None)
 
 
-def _make_quorum(settings: ConsensusSettings, votes: Sequence[Vote]) -> bool:
+def _would_be_quorum(settings: ConsensusSettings, votes: Sequence[Vote]) -> bool:
     """Return whether these votes would win if they agreed: by their number, or by weight if votes are weighted."""
     votes_needed = settings.agree
     if settings.weights != "accuracy":
@@ -409,9 +433,9 @@ def _emit_failure(desk: Desk, question_id: str, question: OpenQuestion, cast_vot
     failed_votes = [vote for vote in all_votes if vote.failure]
 
     reason: Literal["disagreement", "no_quorum", "abstained"]
-    if _make_quorum(settings, cast_votes):
+    if _would_be_quorum(settings, cast_votes):
         reason = "disagreement"
-    elif _make_quorum(settings, cast_votes + failed_votes):
+    elif _would_be_quorum(settings, cast_votes + failed_votes):
         reason = "no_quorum"
     else:
         reason = "abstained"

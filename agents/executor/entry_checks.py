@@ -54,7 +54,9 @@ def why_rejected(state: ExecutorState, instrument: TradedInstrument, entry: Requ
     if ban:
         return ban
 
-    if request.order_type in ("stop", "take_profit") and not (request.is_stop_entry and request.trigger_price):
+    waits_for_trigger = request.order_type in ("stop", "take_profit")
+    is_valid_stop_entry = request.is_stop_entry and request.trigger_price
+    if waits_for_trigger and not is_valid_stop_entry:
         return "only a stop entry may open a position at a trigger"
     if market.kind == "spot" and request.side == "sell":
         return "a spot account cannot sell short"
@@ -70,10 +72,13 @@ def _why_banned_by_venue(state: ExecutorState, instrument: TradedInstrument, ent
     """Return why the venue, a mismatch with it, or the account's owner rules out an entry, or an empty string."""
     if instrument.market.status != "trading":
         return f"the venue has {instrument.market.status} the instrument"
+
+    # For a while after an answer that the adapter could not parse, an entry's fill might go unnoticed too.
     if state.now < instrument.unreadable_ban_until:
         return UNREADABLE
 
-    # An older list of orders rejects nothing. It is read again before the entry is sent.
+    # A one-sided market refuses a stop while an order on the other side is open, which an order of the owner's may be.
+    # Only a fresh list of orders counts. An older one is read again before the entry is sent.
     are_open_orders_fresh = state.now <= instrument.orders_read_at + FAST_POLL_NS
     if instrument.market.is_one_sided and instrument.owner_orders and are_open_orders_fresh:
         return BESIDE_OWNER
@@ -86,10 +91,11 @@ def _why_banned_by_venue(state: ExecutorState, instrument: TradedInstrument, ent
 
 def has_reached_protective_level(instrument: TradedInstrument, entry: RequestedOrder, price: Decimal, now: int) -> bool:
     """Return whether the price has already reached an entry's stop or take-profit, which would close it at once."""
+    # The entry would fill at the market's `price`, or at its limit if that is better for the book.
     limit_price = entry.request.limit_price or price
     fill_price = min(price, limit_price) if entry.request.side == "buy" else max(price, limit_price)
 
-    # A stop is compared with the quote on its own side, and a take-profit with the price of the entry's fill.
+    # A stop is compared with the quote at which it would trade (the bid for a sale), a take-profit with the fill.
     for order in instrument.orders.values():
         if order.role in PROTECTIVE and order.lot_id == entry.lot_id and order.is_wanted:
             compared_price = instrument.fresh_price(order.request.side, now) if order.role == "stop" else fill_price

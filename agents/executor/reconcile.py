@@ -91,11 +91,7 @@ def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
     """Finish a reconciliation: report what differs for the second time, record what agrees, and schedule the next."""
     mismatches: list[VenueMismatch] = []
     for instrument_id, instrument in state.instruments.items():
-        if instrument_id not in state.skipped_instruments:
-            instrument.reads_failing_since = 0
-        elif instrument.reads_failing_since == 0:  # the venue answers other reads, so it may have dropped this market
-            instrument.reads_failing_since = state.now
-            state.recheck_markets()
+        _track_failing_reads(state, instrument, was_skipped=instrument_id in state.skipped_instruments)
         mismatches += _reconcile_instrument(state, instrument, holdings.locked.get(instrument_id, ZERO))
 
     # The balance is compared only if no other difference halts the book.
@@ -105,11 +101,7 @@ def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
     if balance_mismatch:
         mismatches.append(balance_mismatch)
 
-    # A trade between two reads looks like a difference, so only one that the next round finds again is reported.
-    state.rounds_by_mismatch = {mismatch: state.rounds_by_mismatch.get(mismatch, 0) + 1 for mismatch in mismatches}
-    for mismatch, rounds in state.rounds_by_mismatch.items():
-        if rounds == ROUNDS_TO_CONFIRM:
-            log.report_mismatch(state, mismatch)
+    _report_repeated_mismatches(state, mismatches)
 
     # A deposit is reported once. The new balance is then the reference.
     if balance_mismatch and balance_mismatch in state.confirmed_mismatches:
@@ -123,6 +115,26 @@ def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
     state.reconciled_at = state.now
     state.inventory = inventory.build_inventory(state)
     state.next_reconcile_at = state.now + _next_round_delay_ns(state)
+
+
+def _track_failing_reads(state: ExecutorState, instrument: TradedInstrument, *, was_skipped: bool) -> None:
+    """Record since when reconciliations have had to skip an instrument, because the venue fails its reads."""
+    if not was_skipped:
+        instrument.reads_failing_since = 0
+    elif instrument.reads_failing_since == 0:  # the venue answers other reads, so it may have dropped this market
+        instrument.reads_failing_since = state.now
+        state.recheck_markets()
+
+
+def _report_repeated_mismatches(state: ExecutorState, mismatches: Iterable[VenueMismatch]) -> None:
+    """Count how many reconciliations in a row have found each mismatch, and report it when a second one confirms it.
+
+    One finding is not enough, because a trade between two reads looks like a difference.
+    """
+    state.rounds_by_mismatch = {mismatch: state.rounds_by_mismatch.get(mismatch, 0) + 1 for mismatch in mismatches}
+    for mismatch, rounds in state.rounds_by_mismatch.items():
+        if rounds == ROUNDS_TO_CONFIRM:
+            log.report_mismatch(state, mismatch)
 
 
 def _reconcile_instrument(
@@ -157,7 +169,7 @@ def _next_round_delay_ns(state: ExecutorState) -> int:
             return FAST_POLL_NS
 
     # A difference that only one round has found needs a second round to confirm it.
-    has_new_mismatch = 1 in state.rounds_by_mismatch.values()
+    has_new_mismatch = any(rounds < ROUNDS_TO_CONFIRM for rounds in state.rounds_by_mismatch.values())
     is_holding_in_doubt = any(
         instrument.unexplained_change or instrument.shortfall or instrument.share_count_status == "differs"
         for instrument in instruments
@@ -166,15 +178,19 @@ def _next_round_delay_ns(state: ExecutorState) -> int:
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
-    """Log that book and venue agree: once a day, and whenever that settles something that a restart must know.
+    """Log `AccountReconciled` if book and venue agree on an instrument: once a day, or when a restart must know of it.
 
-    That is a new reference balance, the outcome of a lost order, or whether a change of shares may be the owner's.
+    `balance` is the account's balance, or None if it could not be compared or differs.
     """
     is_day_old = state.now - instrument.last_agreed_at >= NS_PER_DAY
-    is_new_balance = state.expected_balance is None and balance is not None
+    sets_reference_balance = state.expected_balance is None and balance is not None
+    settles_lost_order = _may_have_traded_unseen(instrument)
+
+    # The event also sets how far the account's shares may change without a trade. While the book holds some, any change
+    # suggests a stock split. While it is flat, any change is the account owner's business.
     tolerance = ZERO if instrument.position != ZERO else UNLIMITED
-    is_new_tolerance = instrument.has_shares and instrument.share_change_tolerance != tolerance
-    is_worth_logging = is_day_old or is_new_balance or _may_have_traded_unseen(instrument) or is_new_tolerance
+    changes_tolerance = instrument.has_shares and instrument.share_change_tolerance != tolerance
+    is_worth_logging = is_day_old or sets_reference_balance or settles_lost_order or changes_tolerance
 
     is_holding_explained = instrument.unexplained_change == ZERO and instrument.share_count_status != "differs"
     if is_worth_logging and _is_comparable(instrument) and is_holding_explained:
@@ -221,25 +237,16 @@ def _reconcile_position(
 
     # Whatever the owner's sell orders lock cannot back the book's position.
     locked_by_owner = max(locked_quantity - _locked_by_book(instrument), ZERO)
-    if locked_by_owner == ZERO or instrument.owner_orders:
-        instrument.unexplained_lock_since = 0
-    elif instrument.unexplained_lock_since == 0:
-        instrument.unexplained_lock_since = state.now
+    _track_unexplained_lock(instrument, locked_by_owner, state.now)
 
     # After a lost order, a change of the holding may be its fill, and so cannot be put down to the owner.
     has_lost_order = _may_have_traded_unseen(instrument)
     change = instrument.account_holding - instrument.owner_holding - instrument.position
     available = instrument.account_holding - locked_by_owner - (instrument.owner_holding if has_lost_order else ZERO)
     shortfall = abs(instrument.position) - backed_quantity(instrument.position, available)
-    is_intact = shortfall == ZERO and not (change != ZERO and has_lost_order)
-
-    # These fields decide whether closing orders may be sent, and for how much. While an entry is open, its unbooked
-    # fill could hide a shortfall.
-    placements = instrument.working_placements.values()
-    instrument.is_closable_confirmed |= shortfall == ZERO
-    if all(placement.order.role != "entry" for placement in placements):
-        instrument.shortfall = min(instrument.shortfall, shortfall)
-    instrument.is_backed_by_holdings = is_intact and all(placement.is_open_and_booked for placement in placements)
+    may_be_missed_fill = change != ZERO and has_lost_order
+    is_intact = shortfall == ZERO and not may_be_missed_fill
+    _update_closable_quantity(instrument, shortfall, is_intact=is_intact)
 
     instrument_id = instrument.market.instrument
     if not _is_comparable(instrument):  # there is no news either way, so what has been reported stands
@@ -253,14 +260,42 @@ def _reconcile_position(
         _confirm_shortfall(state, instrument, mismatch, shortfall)
         yield mismatch
     else:
-        # The book's position is covered. A change that two rounds in a row have seen is a transfer by the owner.
-        if change != ZERO and change == instrument.unexplained_change:
-            event_id = derived_id(instrument_id, f"{state.book}/transfer", state.now)
-            log.write_event(
-                state, OtherHoldingChanged, event_id, instrument_id, quantity=plain(change), reason="transfer"
-            )
-        instrument.unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
+        _book_owner_transfer(state, instrument, change)
         instrument.shortfall = ZERO
+
+
+def _track_unexplained_lock(instrument: TradedInstrument, locked_by_others: Decimal, now: int) -> None:
+    """Record since when the venue has locked coins that no open order of the book or the account's owner explains."""
+    if locked_by_others == ZERO or instrument.owner_orders:
+        instrument.unexplained_lock_since = 0
+    elif instrument.unexplained_lock_since == 0:
+        instrument.unexplained_lock_since = now
+
+
+def _update_closable_quantity(instrument: TradedInstrument, shortfall: Decimal, *, is_intact: bool) -> None:
+    """Record what the account's holdings show about whether closing orders may be sent, and for how much.
+
+    `shortfall` is how much of the book's position the account lacks. `is_intact` says that it lacks nothing, and that
+    no fill can have been missed.
+    """
+    placements = instrument.working_placements.values()
+    instrument.is_closable_confirmed |= shortfall == ZERO
+
+    # A shortfall shrinks at once, except while an entry is open, whose unbooked fill could hide it.
+    if all(placement.order.role != "entry" for placement in placements):
+        instrument.shortfall = min(instrument.shortfall, shortfall)
+    instrument.is_backed_by_holdings = is_intact and all(placement.is_open_and_booked for placement in placements)
+
+
+def _book_owner_transfer(state: ExecutorState, instrument: TradedInstrument, change: Decimal) -> None:
+    """Book a `change` of the holding that no trade explains as the owner's transfer, if two rounds in a row saw it."""
+    if change != ZERO and change == instrument.unexplained_change:
+        instrument_id = instrument.market.instrument
+        event_id = derived_id(instrument_id, f"{state.book}/transfer", state.now)
+        log.write_event(state, OtherHoldingChanged, event_id, instrument_id, quantity=plain(change), reason="transfer")
+
+    # This is computed anew, because the event has added the change to the owner's holding.
+    instrument.unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
 
 
 def _locked_by_book(instrument: TradedInstrument) -> Decimal:
@@ -295,10 +330,13 @@ def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueM
     holding = instrument.account_holding
     undeclared_quantity = abs(holding) - backed_quantity(instrument.owner_holding, holding)
     book_holding = holding - instrument.owner_holding
+    holds_undeclared_lot = undeclared_quantity >= instrument.market.lot_size
     is_position_wrong = instrument.position not in (ZERO, book_holding)
-    if not _is_comparable(instrument) or not (undeclared_quantity >= instrument.market.lot_size or is_position_wrong):
+    is_unexplained = holds_undeclared_lot or is_position_wrong
+    if not is_unexplained or not _is_comparable(instrument):
         return
 
+    # Open orders of the book's prove that it has traded here before, so its log must have lost records.
     if instrument.orders_missing_from_log:
         subject = "the executor's log"
         advice = LOST_FILLS

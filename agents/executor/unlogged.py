@@ -23,8 +23,8 @@ from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
 from quorum.agents.executor.constants import POLL_NS, READ_OVERLAP_NS, SEND_WITHIN_NS
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
-from quorum.agents.executor.orders import RequestedOrder, is_order_of_book, series_of
-from quorum.agents.executor.protective_orders import active_protective_orders, lacks_stop
+from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement, is_order_of_book, series_of
+from quorum.agents.executor.protective_orders import ProtectiveOrder, active_protective_orders, lacks_stop
 from quorum.agents.executor.state import ExecutorState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, to_tick
@@ -44,10 +44,14 @@ def must_work_without_log(state: ExecutorState) -> bool:
 
 
 def _may_place_stops(instrument: TradedInstrument) -> bool:
-    """Return whether stops may be placed without the log: a duplicate is harmless, or the broker prevents one."""
-    return instrument.can_stops_only_close_book or (
-        instrument.market.has_fence and instrument.market.status == "trading"
-    )
+    """Return whether stops may be placed while the log cannot be written, when a second executor might place them too.
+
+    Either a duplicate stop is harmless, or the broker has a fence: it refuses the stop if another executor may have
+    used the account.
+    """
+    if instrument.can_stops_only_close_book:
+        return True
+    return instrument.market.has_fence and instrument.market.status == "trading"
 
 
 def _may_need_stop(instrument: TradedInstrument) -> bool:
@@ -86,42 +90,43 @@ def _orders_in(commands: Sequence[Command]) -> list[Placement]:
 def series_of_this_executor(instrument: TradedInstrument, stop: RequestedOrder, started_at: int) -> str:
     """Return this executor's prefix for the client ids of a stop that it places while the log cannot be written."""
     has_placed_entry = bool(stop.request.protects) and stop.lot_id not in instrument.inherited_lot_ids
-    return stop.unlogged_series(0 if has_placed_entry else started_at)
+    if has_placed_entry:  # any later executor can derive this prefix from the stop alone
+        return stop.unlogged_series()
+
+    # A successor cannot tell which of those ids were used, so it derives a new prefix from its start time.
+    return stop.unlogged_series(started_at)
 
 
 def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that keep positions protected by stops while the log cannot be written."""
-    # An entry that blocks a stop is canceled, where a duplicate stop could do no harm.
-    if instrument.can_stops_only_close_book:
+    is_duplicate_harmless = instrument.can_stops_only_close_book
+
+    # Where stops can be placed freely, only the entries that would block one are canceled.
+    if is_duplicate_harmless:
         yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_blocking_close(instrument))
 
-    # Elsewhere, an entry's fills might get no stop during a long outage. During a shutdown that is so anywhere.
-    is_risky = not instrument.can_stops_only_close_book and state.now >= state.log_outage_since + POLL_NS
-    if instrument.is_listed and (is_risky or state.is_stopping):
+    # All entries are canceled if their fills might get no stop: during a shutdown, or in a long outage at a venue
+    # where a duplicate stop could do harm.
+    is_long_outage = state.now >= state.log_outage_since + POLL_NS
+    may_get_no_stop = state.is_stopping or (is_long_outage and not is_duplicate_harmless)
+    if instrument.is_listed and may_get_no_stop:
         yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_needing_stop(instrument))
 
-    # No stop is placed until the search for earlier unlogged ones is over, or while a split is suspected.
+    # No stop is placed until the search for earlier unlogged ones is over, or while a stock split is suspected.
     may_be_split = instrument.share_count_status == "differs"
     if _may_place_stops(instrument) and not instrument.stops_to_search_for() and not may_be_split:
         yield from _stop_calls(state, instrument)
 
 
 def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
-    """Yield the calls that place and resize stops without the log, if the position is known and nobody else acts."""
-    # An open order of the book's that this copy does not track is the work of another executor.
-    untracked = instrument.orders_missing_from_log or ()
-    instrument.has_outside_activity |= any(instrument.find_placement(report.id) is None for report in untracked)
-    is_position_in_doubt = instrument.is_position_stale or instrument.unbooked_trades or not instrument.is_safe_to_close
-    has_pending_change = instrument.pending_actions or instrument.pending_write_offs
-    if instrument.has_outside_activity or is_position_in_doubt or has_pending_change:
+    """Yield the calls that place and resize an instrument's stops while the log cannot be written, if that is safe."""
+    # An open order of the book's that this executor does not track is the work of another executor.
+    unlogged_orders = instrument.orders_missing_from_log or ()
+    instrument.has_outside_activity |= any(instrument.find_placement(report.id) is None for report in unlogged_orders)
+    if _must_leave_stops_alone(instrument):
         return
 
-    # If a stop has left the list of open orders, another executor may have canceled it and used the next id.
-    stops = (placement for placement in instrument.working_placements.values() if placement.order.role == "stop")
-    if any(stop.status == "open" and stop.absent_from_open_orders_since != 0 for stop in stops):
-        return
-
-    # A closing order gets some time before the stop returns, or no exit would get past a log that is slow.
+    # A closing order gets some time before the stop is placed again, or no exit would get past a log that is slow.
     orders = instrument.orders.values()
     is_closing = any(order.is_market_exit or order.is_triggered or order.level_reached_at != 0 for order in orders)
     if is_closing and state.now <= state.log_outage_since + SEND_WITHIN_NS:
@@ -129,22 +134,48 @@ def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
 
     protection.keep_last_stops(instrument)
     for protective in active_protective_orders(instrument):
-        stop = protective.order
-        if stop.role != "stop":
-            continue
-        series = series_of_this_executor(instrument, stop, state.started_at)
-        _skip_id_of_lost_stop(state.book, instrument, stop, series)
-        if stop.next_unlogged_id(state.book, series) in instrument.working_placements:  # its outcome is not known yet
-            continue
-        if instrument.can_stops_only_close_book and not is_closing:
-            canceling = (placement for placement in instrument.placements_of(stop) if placement.status == "canceling")
-            yield from (VenueCall(Priority.CANCEL, placement) for placement in canceling)
+        if protective.order.role == "stop":
+            yield from _calls_for_stop(state, instrument, protective, is_closing=is_closing)
 
-        # Where a duplicate stop could do harm, stops are only added, and only in the first series.
-        for call in stop_slices.resting_stop_calls(state, instrument, protective, []):
-            is_addition_in_first_series = call.priority is Priority.PROTECT and series == stop.unlogged_series()
-            if instrument.can_stops_only_close_book or is_addition_in_first_series:
-                yield call._replace(payload=_read_before_change(instrument, state.answer_number) or call.payload)
+
+def _must_leave_stops_alone(instrument: TradedInstrument) -> bool:
+    """Return whether changing stops without the log is unsafe: the position is in doubt, or someone else is acting."""
+    is_position_in_doubt = instrument.is_position_stale or instrument.unbooked_trades or not instrument.is_safe_to_close
+    is_position_about_to_change = instrument.pending_actions or instrument.pending_write_offs
+    if instrument.has_outside_activity or is_position_in_doubt or is_position_about_to_change:
+        return True
+
+    # If a stop has left the list of open orders, another executor may have canceled it and used the next id.
+    stops = (placement for placement in instrument.working_placements.values() if placement.order.role == "stop")
+    return any(stop.status == "open" and stop.absent_from_open_orders_since != 0 for stop in stops)
+
+
+def _calls_for_stop(
+    state: ExecutorState, instrument: TradedInstrument, protective: ProtectiveOrder, *, is_closing: bool
+) -> Iterator[VenueCall]:
+    """Yield the calls that place or resize one stop while the log cannot be written.
+
+    Such stops get numbered client ids, with one prefix (`series`) for each executor. `is_closing` says that an exit or
+    a triggered order is about to close the position.
+    """
+    stop = protective.order
+    series = series_of_this_executor(instrument, stop, state.started_at)
+    _skip_id_of_lost_stop(state.book, instrument, stop, series)
+    if stop.next_unlogged_id(state.book, series) in instrument.working_placements:  # its outcome is not known yet
+        return
+
+    # Cancels that have begun are carried through, except where the stop might not be replaced.
+    is_duplicate_harmless = instrument.can_stops_only_close_book
+    if is_duplicate_harmless and not is_closing:
+        canceling = (placement for placement in instrument.placements_of(stop) if placement.status == "canceling")
+        yield from (VenueCall(Priority.CANCEL, placement) for placement in canceling)
+
+    # Where a duplicate could do harm, stops are only added, and only by the executor that placed the entry.
+    for call in stop_slices.resting_stop_calls(state, instrument, protective, []):
+        is_added_by_entrys_executor = call.priority is Priority.PROTECT and series == stop.unlogged_series()
+        if is_duplicate_harmless or is_added_by_entrys_executor:
+            pending_read = _read_before_change(instrument, state.answer_number)
+            yield call._replace(payload=pending_read or call.payload)
 
 
 def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: RequestedOrder, series: str) -> None:
@@ -160,12 +191,14 @@ def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: Request
 
 
 def _read_before_change(instrument: TradedInstrument, latest_answer_number: int) -> Command | None:
-    """Return the read that must come before a change without the log, or None if the last two answers were those reads.
+    """Return the next read that must precede a change of stops without the log, or None if the change may go ahead.
 
-    Open orders and trades may show another executor's order. Trades come last, since that order may fill in between.
+    The venue's answers are numbered. The last two must be the open orders and then the trades, because these reveal
+    another executor's order. Trades come last, since that order may fill between the two reads.
     """
     instrument_id = instrument.market.instrument
-    if instrument.orders_answer_number == latest_answer_number:
+    were_orders_just_read = instrument.orders_answer_number == latest_answer_number
+    if were_orders_just_read:
         return ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS)
     were_both_just_read = instrument.orders_answer_number + 1 == instrument.trades_answer_number == latest_answer_number
     return None if were_both_just_read else ReadOrders(instrument_id)
@@ -210,8 +243,9 @@ def advance_final_searches(instrument: TradedInstrument, now: int) -> None:
 def search_commands(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
     """Yield the venue queries that look for stops placed during an outage of the log, by trying each next client id."""
     # The list of open orders comes first, because its ids show how far to search.
-    must_read_orders = instrument.next_orders_read_at == 0 and state.log_outage_since == 0
-    if must_read_orders and instrument.stops_to_search_for():
+    is_list_outdated = instrument.next_orders_read_at == 0  # 0 asks for a read at once
+    is_log_writable = state.log_outage_since == 0
+    if is_list_outdated and is_log_writable and instrument.stops_to_search_for():
         yield ReadOrders(instrument.market.instrument)
 
     for client_id, stop in _stops_by_next_id(state.book, instrument).items():
@@ -260,10 +294,14 @@ def _best_known_trigger(instrument: TradedInstrument, stop: RequestedOrder) -> D
 
 
 def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | None) -> None:
-    """Handle the result of a lookup. If it was a search for a stop that the log lacks, record that stop first."""
+    """Process the venue's answer to the lookup of one order. `report` is None if the venue does not know the order.
+
+    If the lookup was a search for a stop from an outage of the log, that stop is logged first, so that it is tracked.
+    """
     instrument = state.instruments[params.instrument]
     stop = _stops_by_next_id(state.book, instrument).get(params.id)
     if stop:
+        # A search has to guess the stop's quantity and price, unless this process has sent it.
         sent_params = instrument.stops_sent_without_log.pop(params.id, None)
         params = sent_params or params
         _advance_search(state, instrument, stop, params, report, was_sent_by_us=sent_params is not None)
@@ -285,41 +323,69 @@ def _advance_search(
     *,
     was_sent_by_us: bool,
 ) -> None:
-    """Apply the lookup of one numbered id for a stop from an outage of the log: log that stop, or end the search.
+    """Advance the search for stops that were placed while the log was down, with the lookup of one client id.
 
-    `report` is None if the venue does not know the id.
+    Such ids are numbered within a series. A stop that turns up is logged, and the first unused id ends the search of
+    its series. `report` is None if the venue does not know the id.
     """
-    # Venues forget canceled orders, so this id or a higher one, seen anywhere, also proves that the stop existed.
     series = series_of(params.id)
-    observed_ids = (*instrument.client_id_by_venue_id.values(), *instrument.stops_sent_without_log)
-    is_id_used = any(series_of(client_id) == series and client_id >= params.id for client_id in observed_ids)
+    is_id_used = _is_id_or_later_seen(instrument, params.id)
     tracked = instrument.find_placement(params.id)
-    is_new = tracked is None and (report is not None or is_id_used or was_sent_by_us)
-
+    has_existed = report is not None or is_id_used or was_sent_by_us
     is_log_down = state.log_outage_since != 0
-    if tracked and tracked.order is stop and instrument.market.has_harmless_stops and not is_log_down:
-        instrument.use_up_unlogged_id(state.book, tracked)  # it may have been repeated under the next id
-    elif report is None and not is_new:  # the series ends here
-        stop.series_to_search.remove(series)
-    if not is_new:
+
+    if tracked is None and has_existed:
+        placement = _log_unlogged_stop(state, instrument, stop, params, report)
+        if is_log_down and not was_sent_by_us:
+            # Another executor's stop must stay until it is really logged, because venues forget canceled orders.
+            placement.next_cancel_at = NEVER
+        if report is None and is_id_used:
+            log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
+        _recheck_after_adoption(instrument, params.id, state.now)
         return
 
-    # The stop is logged now, as if it were just being sent. The venue's report then gives it its status.
+    # Where duplicates are harmless, a stop that is already tracked may have been sent again under the next id.
+    may_have_been_repeated = instrument.market.has_harmless_stops and not is_log_down
+    if tracked and tracked.order is stop and may_have_been_repeated:
+        instrument.use_up_unlogged_id(state.book, tracked)
+    elif report is None:  # the series ends here
+        stop.series_to_search.remove(series)
+
+
+def _is_id_or_later_seen(instrument: TradedInstrument, client_id: str) -> bool:
+    """Return whether a stop's numbered client id, or a higher one with the same prefix, is known to have been used.
+
+    Venues forget canceled orders, so this may be the only proof that the stop existed.
+    """
+    series = series_of(client_id)
+    used_ids = (*instrument.client_id_by_venue_id.values(), *instrument.stops_sent_without_log)
+    return any(series_of(used_id) == series and used_id >= client_id for used_id in used_ids)
+
+
+def _log_unlogged_stop(
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    stop: RequestedOrder,
+    params: Placement,
+    report: OrderReport | None,
+) -> TrackedPlacement:
+    """Log a stop that was placed during an outage of the log as if it were being sent now, and return its placement."""
     quantity = report.quantity if report and report.quantity else params.quantity
     planned = PlannedOrder(stop, "stop", quantity, trigger_price=params.trigger_price)
     log.start_placement(state, planned, params.id, params.send_by)
-    placement = instrument.working_placements[params.id]
-    if is_log_down and not was_sent_by_us:  # once another executor's stop is canceled, nothing may lead the log to it
-        placement.next_cancel_at = NEVER
-    if report is None and is_id_used:
-        log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
+    return instrument.working_placements[params.id]
 
+
+def _recheck_after_adoption(instrument: TradedInstrument, client_id: str, now: int) -> None:
+    """Have trades and orders read again, because the stop `client_id`, which the log lacked, has just been logged."""
     missing_from_log = instrument.orders_missing_from_log
     if missing_from_log:
-        instrument.orders_missing_from_log = [missing for missing in missing_from_log if missing.id != params.id]
-    instrument.stop_adopted_at = state.now
+        instrument.orders_missing_from_log = [missing for missing in missing_from_log if missing.id != client_id]
+    instrument.stop_adopted_at = now
+
+    # The stop may have filled, and it may have replaced another order.
     instrument.mark_position_stale()
-    for working in instrument.working_placements.values():  # the stop may have replaced one of them
+    for working in instrument.working_placements.values():
         working.next_lookup_at = 0
 
 
@@ -362,7 +428,8 @@ def must_wait_for_search(state: ExecutorState, instrument: TradedInstrument) -> 
 
     Acting earlier could place a stop twice, or cancel one before its fill is booked.
     """
-    # Lookups that keep failing hold nothing up, except at a broker, where a recent list of orders must stand in.
+    # A lookup that keeps failing is not waited for. But at a broker (`has_fence`) a duplicate stop could open a
+    # position, so there a recent list of open orders must take the lookup's place.
     lacks_recent_list = instrument.market.has_fence and instrument.next_orders_read_at <= state.now
     client_ids = _stops_by_next_id(state.book, instrument)
     if any(lacks_recent_list or not state.keeps_failing(Find, client_id) for client_id in client_ids):
@@ -373,4 +440,5 @@ def must_wait_for_search(state: ExecutorState, instrument: TradedInstrument) -> 
         return False
     if instrument.is_position_stale or instrument.unbooked_trades:
         return True
-    return any(placement.next_lookup_at == 0 for placement in instrument.working_placements.values())
+    placements = instrument.working_placements.values()
+    return any(placement.next_lookup_at == 0 for placement in placements)  # 0 asks for a lookup at once

@@ -33,8 +33,11 @@ def fill_awaits_split(
     trade = unbooked.trade
     trigger_price = placement.params.trigger_price
     is_stock_stop = instrument.has_shares and placement.order.role == "stop"
-    if not (is_stock_stop and trigger_price and placement.params.id in instrument.working_placements):
+    is_working = placement.params.id in instrument.working_placements
+    if not (is_stock_stop and is_working and trigger_price):
         return False
+
+    # A write-off by the operator must not wait for a split, and an executor that only reads never applies one.
     if instrument.pending_write_offs or state.is_read_only:
         return False
 
@@ -43,6 +46,7 @@ def fill_awaits_split(
     if not exceeds_order and max(trade.price, trigger_price) < MIN_SPLIT_RATIO * min(trade.price, trigger_price):
         return False
 
+    # If the book has announced a split, its price shows whether the fill is in new shares.
     for action, _ in instrument.pending_actions.values():
         if action.action == "split":
             return exceeds_order or _is_post_split_price(trade.price, action)
@@ -82,8 +86,10 @@ def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None
     """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes the new shares."""
     pending = next(iter(instrument.pending_actions.values()))
     action = pending.action
-    if instrument.pending_write_offs:  # an operator's write-off is the way out, so it waits for no quote
-        is_ready = not (instrument.working_placements and instrument.is_reachable)
+    if instrument.pending_write_offs:
+        # An operator's write-off must work even if the venue never quotes again. It waits only for the cancels of the
+        # old orders, and only while the venue answers.
+        is_ready = not instrument.working_placements or not instrument.is_reachable
     else:
         is_ready = _are_old_orders_finished(state, instrument)
         if is_ready and action.action == "split":
@@ -93,6 +99,7 @@ def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None
             has_bid_moved = bid != instrument.first_bid_after_split
             is_ready = bid is not None and (has_bid_moved or _is_post_split_price(bid, action))
 
+    # There is nothing to wait for if the venue has delisted the instrument, or the book has no position and no orders.
     is_in_use = instrument.is_listed and (instrument.position != ZERO or instrument.orders)
     if is_ready or not is_in_use:
         _log_action(state, instrument, pending)
@@ -144,12 +151,16 @@ def _log_action(state: ExecutorState, instrument: TradedInstrument, pending: Pen
 
 def _bid_after_split(instrument: TradedInstrument, split: CorporateActionApplied, now: int) -> Decimal | None:
     """Return the bid that may show whether the venue has made a split, or None if there is none yet."""
-    # A broker has until the open to make a split. Before that, its old shares may still be quoted, and their price
-    # moves.
+    # A broker has until the open to make a split. Before that, its old shares may still be quoted, and a move of their
+    # price would be mistaken for the split.
     is_closed = instrument.calendar is not None and instrument.calendar.opens_at(now) > now
     old_holding = instrument.owner_holding + instrument.position
     has_old_shares = instrument.position != ZERO and instrument.account_holding == old_holding
-    if (is_closed and has_old_shares) or instrument.quote is None or instrument.quoted_at <= split.observed_at:
+    if is_closed and has_old_shares:
+        return None
+
+    # Only a quote that was read after the book applied the split can show it.
+    if instrument.quote is None or instrument.quoted_at <= split.observed_at:
         return None
     return instrument.quote.bid
 

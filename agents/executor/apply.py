@@ -65,10 +65,12 @@ def apply_request(state: ExecutorState, request: Request) -> None:
             instrument.early_cancel_reasons[request.order] = request.reason or "requested"
         return
 
-    # A request may be published again. One that is too old to be remembered is recognized by its `seq`.
+    # A request may be published again. Only the newest ids are remembered, so a request also counts as a repeat if its
+    # `seq` is no later than that of a forgotten one. A `seq` of 0 means that it has none.
     is_duplicate = request.id in state.seq_by_request_id or 0 < request.seq <= state.evicted_seq
     if is_duplicate or (instrument and request.id in instrument.orders):
         return
+
     state.seq_by_request_id[request.id] = request.seq
     if len(state.seq_by_request_id) > MAX_REMEMBERED_REQUESTS:
         oldest_seq = state.seq_by_request_id.pop(next(iter(state.seq_by_request_id)))
@@ -107,6 +109,7 @@ def _add_order(state: ExecutorState, instrument: TradedInstrument | None, reques
 
 
 def _venue_of(instrument_id: str) -> str:
+    """Return the venue in an id of the form `SYMBOL@VENUE`."""
     _, _, venue = instrument_id.partition("@")
     return venue
 
@@ -208,6 +211,9 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
         placements = (*instrument.working_placements.values(), *reversed(instrument.ended_placements.values()))
         parent_id = next((entry.params.id for entry in placements if entry.params.stop_id == event.id), "")
 
+    # The adapter is told that an order only reduces the position if the venue can enforce that, by a flag or by locking
+    # the position.
+    is_reduce_only = order.request.reduce_only and (market.has_reduce_only or market.locks_position)
     params = Placement(
         id=event.id,
         instrument=event.key,
@@ -217,7 +223,7 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
         limit_price=event.limit_price,
         trigger_price=event.trigger_price,
         time_in_force=event.time_in_force,
-        reduce_only=order.request.reduce_only and (market.has_reduce_only or market.locks_position),
+        reduce_only=is_reduce_only,
         stop_id=attached_stop.attached_stop_id(state.book) if attached_stop else "",
         stop_price=event.stop_price,
         parent=parent_id,
@@ -228,6 +234,7 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
         params, order, event.partner, changed_at=event.observed_at, attached_stop=attached_stop
     )
 
+    # An entry counts once towards the day's limit, however many placements it takes. Each of them uses buying power.
     if order.role == "entry" and order.placement_count == 0:
         state.entries_today += 1
     order.placement_count += 1
@@ -239,6 +246,8 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
     if order.is_limit_exit:
         order.level_reached_at = 0
         instrument.quoted_at = 0
+
+    # A stop or a take-profit is sent as a market order only after its price has been reached.
     if order.role in PROTECTIVE and event.order_type == "market":
         order.is_triggered = True
 
@@ -284,10 +293,11 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
 def _record_delivery_outcome(
     instrument: TradedInstrument, placement: TrackedPlacement, event: PlacementChanged
 ) -> None:
-    """Update an order's count of placements in a row that never arrived, now that one was found or missed."""
-    # Either way, the id of a stop that was sent without the log is used up: the venue may have had it and forgotten it.
+    """Update how many of an order's placements in a row never arrived, now that the venue has or lacks this one."""
+    # A stop that was sent during an outage of the log has a numbered client id. Even if the venue lacks the stop, that
+    # id must not be used again: the venue may have had it and forgotten it.
     instrument.use_up_unlogged_id(event.book, placement)
-    if placement.status != "sent":
+    if placement.status != "sent":  # its delivery has been counted before
         return
 
     if event.status == "missing":
@@ -296,7 +306,7 @@ def _record_delivery_outcome(
     elif not placement.is_fallback_stop:  # a triggered stop's count is about its market order
         placement.order.undelivered_tries = 0
 
-    # Once a stop rests, it is no failure if another stop for the same order is lost.
+    # A stop that rests supersedes the other stops that were sent for its order: losing one of those is no failure.
     if event.status == "open" and placement.params.order_type == "stop":
         for sibling in instrument.placements_of(placement.order):
             sibling.is_superseded = sibling is not placement and not sibling.is_immediate
@@ -309,9 +319,10 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
         return  # no executor writes such a fill
     instrument.booked_at_by_event_id[fill.id] = fill.occurred_at
     instrument.last_price = fill.price
-    instrument.share_change_tolerance = ZERO
+    instrument.share_change_tolerance = ZERO  # the book has traded, so any unexplained change of shares may be a split
 
-    # Trades are booked up to this one, unless an earlier one may still be missing.
+    # Later reads of the venue's trades may start from this one, unless an earlier one may still be missing: a list was
+    # incomplete, or another placement has reported more fills than are booked.
     others = (other for other in instrument.working_placements.values() if other.params.id != client_id)
     if not (instrument.may_lack_trades or any(other.reported_filled > other.booked_quantity for other in others)):
         instrument.trades_booked_until = max(instrument.trades_booked_until, fill.occurred_at)
@@ -326,7 +337,8 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
         if order.role == "entry":
             instrument.lots.setdefault(fill.order, VenueLot(fill.price))
 
-            # Holdings may lag behind a fresh fill, and its stop must not wait for them. A replay has no time yet.
+            # The broker's holdings may lag behind a fresh fill, and its stop must not wait for a count of the shares.
+            # `state.now` is 0 while a restart replays the log, and then no fill is fresh.
             is_fresh = 0 < state.now < fill.occurred_at + RECONCILE_NS
             if is_fresh and instrument.share_count_status == "due":
                 instrument.share_count_status = "agrees"

@@ -242,6 +242,7 @@ def _update_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
 
 
 def _is_canceled_or_expired(order: RequestedOrder, now: int) -> bool:
+    """Return whether an order has ended, is to be canceled, or has expired. With `expires_at` 0, it never expires."""
     return not order.is_wanted or 0 < order.request.expires_at <= now
 
 
@@ -279,16 +280,21 @@ def _order_calls(state: ExecutorState, instrument: TradedInstrument) -> list[Ven
 
 
 def _needs_open_orders(state: ExecutorState, read: ReadOrders, call: VenueCall) -> bool:
-    """Return whether a call must wait for `read`, a fresh list that may show a blocking order of the account's owner.
+    """Return whether a call must wait for `read`, a fresh list of the venue's open orders.
 
-    An entry always waits. A closing order that is retried and the cancel of a stop wait unless that read has failed.
+    A one-sided market takes no buy and sell at once, so an order of the account's owner can block the book's. An entry
+    always waits for the list. Other calls go ahead if the read has failed, so that a position can still be closed.
     """
     payload = call.payload
     has_read_failed = pacing.backoff_key(state, read) in state.backoffs
+
+    # A closing order's first try does not wait. Its retry does, since the owner's order may be why it was rejected.
     if isinstance(payload, list):  # of orders to place
         order = payload[0].order
-        return order.role == "entry" or (order.retry_at > 0 and not has_read_failed)
+        is_retry = order.retry_at > 0
+        return order.role == "entry" or (is_retry and not has_read_failed)
 
+    # Once a resting stop is canceled, an order of the owner could block its replacement.
     cancels_stop = isinstance(payload, TrackedPlacement) and payload.order.role == "stop" and payload.status == "open"
     return cancels_stop and not has_read_failed
 
@@ -358,11 +364,12 @@ def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> P
         for planned in planned_orders
     ]
 
-    # The adapter need not wait long for the answer to a stop if a second one could do no harm.
+    # The adapter need not wait long for the answer to a stop if a second one could do no harm. That holds only for its
+    # first try, and only if all working placements belong to its own lot and the venue has answered for each.
     working = instrument.working_placements.values()
-    is_alone = all(placement.order.lot_id == order.lot_id and placement.status != "sent" for placement in working)
+    is_undisturbed = all(placement.order.lot_id == order.lot_id and placement.status != "sent" for placement in working)
     is_first_try = order.undelivered_tries == 0
-    is_repeatable = first.order_type == "stop" and instrument.may_repeat_stop and is_alone and is_first_try
+    is_repeatable = first.order_type == "stop" and instrument.may_repeat_stop and is_undisturbed and is_first_try
 
     # Without the log, a stop takes the next id of a numbered series, by which it can be found later.
     if state.log_outage_since != 0:

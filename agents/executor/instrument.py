@@ -195,7 +195,8 @@ class TradedInstrument(Struct):
     def schedule_stop_search(self) -> None:
         """Schedule lookups for the stops that any executor may have placed during an outage of the log.
 
-        Such stops have numbered client ids. A series is the prefix that one executor uses for one stop order.
+        Such a stop's client id is a prefix, its *series*, and a running number. Each executor has its own series for
+        each stop order. This lists, for each stop order, the series whose next id is to be looked up.
         """
         if not self.market.has_unlogged_stops:
             return
@@ -211,11 +212,13 @@ class TradedInstrument(Struct):
     def use_up_unlogged_id(self, book: str, placement: TrackedPlacement) -> None:
         """Mark the client id of a stop that was placed during an outage of the log as used.
 
-        Such ids are numbered in sequence. If the placement has the next one, the counter advances past all known ids.
+        Such an id is a prefix, its *series*, and a running number. If the placement has the next id of its series, the
+        number advances to the first id that no known placement has. For any other placement, nothing changes.
         """
         stop = placement.order
         series = series_of(placement.params.id)
-        if stop.matches_unlogged_id(series) and placement.params.id == stop.next_unlogged_id(book, series):
+        has_next_id = stop.matches_unlogged_id(series) and placement.params.id == stop.next_unlogged_id(book, series)
+        if has_next_id:
             while self.find_placement(stop.next_unlogged_id(book, series)):
                 stop.used_ids_by_series[series] = stop.used_ids_by_series.get(series, 0) + 1
 
@@ -263,8 +266,11 @@ class TradedInstrument(Struct):
             self.require_share_count()
 
     def closable_quantity(self, side: Side) -> Decimal:
-        """Return the quantity that orders on a side can trade without opening a position."""
-        if side == "buy" and self.market.kind == "spot":
+        """Return the quantity that orders on a side can trade without opening a position.
+
+        That is the position, less the `shortfall` that the venue reports as missing from the account.
+        """
+        if side == "buy" and self.market.kind == "spot":  # a spot position is never short
             return ZERO
         return max((self.position if side == "sell" else -self.position) - self.shortfall, ZERO)
 
@@ -277,6 +283,7 @@ class TradedInstrument(Struct):
     @property
     def orders_read_at(self) -> int:
         """When the venue's open orders were last read; negative if they must be read again at once."""
+        # Each read schedules the next one `POLL_NS` later. Setting that time to 0 forces a read.
         return self.next_orders_read_at - POLL_NS
 
     @property
@@ -301,7 +308,7 @@ class TradedInstrument(Struct):
 
     @property
     def has_shares(self) -> bool:
-        """Whether a corporate action could change the holding. Coins, perpetuals and futures have none."""
+        """Whether these are shares, which a corporate action can change. A stock market has the kind `margin`."""
         return self.market.kind == "margin"
 
     @property
@@ -352,12 +359,16 @@ class TradedInstrument(Struct):
     @property
     def is_safe_to_close(self) -> bool:
         """Whether the position is known well enough that a closing order cannot open an opposite one."""
-        # The trade history alone does not prove a position, because Interactive Brokers clears it at midnight.
+        if self.is_capped_by_reduce_only:  # the venue itself prevents that
+            return True
+
+        # The account's holdings must have confirmed the position: the trade history alone does not, because Interactive
+        # Brokers clears it at midnight. A spot market needs no confirmation, since it cannot sell more than is there.
         is_confirmed = self.is_closable_confirmed or self.market.kind == "spot"
+
+        # If trades may have been missed since, only fresh holdings that still cover the position will do.
         is_current = (self.is_backed_by_holdings or not self.is_position_stale) and not self.unbooked_trades
-        return self.is_capped_by_reduce_only or (
-            is_confirmed and is_current and not self.may_have_unknown_closing_order
-        )
+        return is_confirmed and is_current and not self.may_have_unknown_closing_order
 
     @property
     def is_up_to_date(self) -> bool:

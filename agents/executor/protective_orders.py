@@ -81,7 +81,8 @@ def is_dust(instrument: TradedInstrument, quantity: Decimal) -> bool:
     if tradable_quantity(instrument, quantity) > ZERO:
         return False
 
-    # A whole entry is not dust, even if the venue has since raised its minimum above it.
+    # A whole entry is not dust, even if the venue has since raised its minimum above it. Fees may be paid in the coin,
+    # so slightly less than the ordered quantity still counts as whole.
     entry_quantities = (
         placement.params.quantity
         for placement in instrument.ended_placements.values()
@@ -120,7 +121,11 @@ def must_rest_before_acceptance(instrument: TradedInstrument, protective: Protec
 
 
 def keeps_stops_without_position(instrument: TradedInstrument) -> bool:
-    """Return whether stops stay although the venue shows no position: it may be wrong, and they can open none."""
+    """Return whether the stops stay at the venue although it reports that the account lacks the whole position.
+
+    That report may be wrong, so they stay if they could neither open a position nor sell the owner's holding.
+    `shortfall` is the quantity that the account is reported to lack.
+    """
     return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.can_stops_only_close_book
 
 
@@ -142,8 +147,9 @@ def are_stops_lifted_for_add(state: ExecutorState, instrument: TradedInstrument)
 
 def exit_awaits_entry(instrument: TradedInstrument, exit_order: RequestedOrder) -> bool:
     """Return whether an exit must wait for an earlier entry that is about to fill or be canceled."""
-    # An add that waits in an auction delays no exit, unless the venue would reject the exit beside it.
-    ignores_auctions = instrument.position != ZERO and not instrument.market.is_one_sided
+    # An entry that adds to a position and waits for an auction delays no exit, unless the market is one-sided: there,
+    # the venue takes no buy and sell at once.
+    may_overtake_auction = instrument.position != ZERO and not instrument.market.is_one_sided
 
     for entry in instrument.orders.values():
         is_earlier_entry = entry.role == "entry" and entry.arrival_number < exit_order.arrival_number
@@ -151,6 +157,7 @@ def exit_awaits_entry(instrument: TradedInstrument, exit_order: RequestedOrder) 
             continue
         if entry.request.order_type != "market" and entry.is_wanted:  # a limit or stop entry may wait for ever
             continue
-        if not (ignores_auctions and any(placement.is_in_auction for placement in instrument.placements_of(entry))):
-            return True
+        if may_overtake_auction and any(placement.is_in_auction for placement in instrument.placements_of(entry)):
+            continue
+        return True
     return False

@@ -54,8 +54,10 @@ def coin_count_reads(instrument: TradedInstrument, now: int) -> Iterator[Command
     """
     unbooked_trades = instrument.unbooked_trades.values()
     if any(_needs_coin_count(instrument, unbooked, now) for unbooked in unbooked_trades):
-        # The holdings must be read after the last new trade, and the trades once more after the holdings.
-        if instrument.holdings_answer_number < max(unbooked.answer_number for unbooked in unbooked_trades):
+        # The holdings must be read after the last new trade, and the trades once more after the holdings. The venue's
+        # answers are numbered as they arrive, so a lower number is an earlier read.
+        last_new_trade_answer = max(unbooked.answer_number for unbooked in unbooked_trades)
+        if instrument.holdings_answer_number < last_new_trade_answer:
             yield ReadHoldings()
         elif instrument.trades_answer_number < instrument.holdings_answer_number:
             yield ReadTrades(instrument.market.instrument, instrument.trades_booked_until - READ_OVERLAP_NS)
@@ -88,13 +90,14 @@ def _may_sell_book_coins(instrument: TradedInstrument, trade: TradeReport) -> bo
 
 
 def _do_holdings_match_trades(instrument: TradedInstrument) -> bool:
-    """Return whether the last holdings reflect exactly the trades that are known."""
-    # They must have been read after the last new trade, and before a list of trades that brought nothing new.
+    """Return whether the holdings that the venue last reported include all trades that we have read, and no others."""
+    # The venue's answers are numbered as they arrive. The holdings must have come after the last new trade, and before
+    # a list of trades that brought nothing new.
     last_new_trade_answer = max(unbooked.answer_number for unbooked in instrument.unbooked_trades.values())
     if not last_new_trade_answer < instrument.holdings_answer_number < instrument.trades_answer_number:
         return False
 
-    # No fill of ours may be missing from that list.
+    # That list must not lack a fill of ours: no order is unconfirmed ("sent"), or has filled more than the list shows.
     return all(
         placement.status != "sent" and instrument.filled_without_trades(placement) == ZERO
         for placement in instrument.working_placements.values()
@@ -102,8 +105,13 @@ def _do_holdings_match_trades(instrument: TradedInstrument) -> bool:
 
 
 def _is_worth_waiting_for(instrument: TradedInstrument, unbooked: UnbookedTrade, now: int) -> bool:
-    """Return whether answers about a trade are still awaited. The wait is short, since stops and exits wait too."""
-    return now < max(unbooked.read_at, instrument.client_id_read_at) + POLL_NS
+    """Return whether to go on waiting for the venue to clarify whose an unmatched trade is.
+
+    The wait is only one polling interval, because the position's stops and exits are held up meanwhile.
+    """
+    # The wait starts when the trade is read, and again whenever the venue reveals the client id behind some trade.
+    last_progress_at = max(unbooked.read_at, instrument.client_id_read_at)
+    return now < last_progress_at + POLL_NS
 
 
 def is_origin_unclear(state: ExecutorState, instrument: TradedInstrument, unbooked: UnbookedTrade) -> bool:
@@ -111,6 +119,8 @@ def is_origin_unclear(state: ExecutorState, instrument: TradedInstrument, unbook
     candidates = _candidate_placements(instrument, unbooked.trade)
     if any(_may_have_made_trade(placement, unbooked, is_read_only=state.is_read_only) for placement in candidates):
         return True
+
+    # It may come from a stop that was sent during an outage of the log, and that is still being searched for.
     if any(stop.request.side == unbooked.trade.side for stop in instrument.stops_to_search_for()):
         return True
     return _needs_client_id(state, instrument, unbooked) or _needs_coin_count(instrument, unbooked, state.now)
@@ -145,21 +155,29 @@ def _may_have_made_trade(placement: TrackedPlacement, unbooked: UnbookedTrade, *
 
 def quantity_taken_from_book(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return the quantity that someone else's trade takes from the book's position. The owner's holding goes first."""
-    if instrument.market.kind != "spot":
-        # Other people's waiting trades on the opposite side are netted against this one first.
-        waiting = (unbooked.trade for unbooked in instrument.unbooked_trades.values())
-        foreign = (other for other in waiting if placement_of(instrument, other) is None)
-        opposite_quantity = total(other.quantity for other in foreign if other.side != trade.side)
-        holding_before = instrument.position + instrument.owner_holding
-        holding_after = holding_before + SIGN[trade.side] * max(trade.quantity - opposite_quantity, ZERO)
-        backed_before = backed_quantity(instrument.position, holding_before)
-        return max(backed_before - backed_quantity(instrument.position, holding_after), ZERO)
+    if instrument.market.kind == "spot":
+        return _coins_taken_from_book(instrument, trade)
 
+    # Other people's unbooked trades on the opposite side are netted against this one first.
+    unbooked_trades = (unbooked.trade for unbooked in instrument.unbooked_trades.values())
+    foreign_trades = (other for other in unbooked_trades if placement_of(instrument, other) is None)
+    opposite_quantity = total(other.quantity for other in foreign_trades if other.side != trade.side)
+
+    # The book loses as much of its position as the account's holding covered before the trade, but not after it.
+    holding_before = instrument.position + instrument.owner_holding
+    holding_after = holding_before + SIGN[trade.side] * max(trade.quantity - opposite_quantity, ZERO)
+    covered_before = backed_quantity(instrument.position, holding_before)
+    covered_after = backed_quantity(instrument.position, holding_after)
+    return max(covered_before - covered_after, ZERO)
+
+
+def _coins_taken_from_book(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
+    """Return how many of the book's coins someone else has sold in a spot trade on the same account."""
     # Coins also come and go without trades, so on spot only fresh holdings prove a loss. In doubt, it is the owner's.
     if not (_may_sell_book_coins(instrument, trade) and _do_holdings_match_trades(instrument)):
         return ZERO
 
-    # The book has lost what the account holds too little, allowing for its own trades that wait.
+    # The book has lost the amount by which the account falls short of its position, once its own trades are booked.
     unbooked_change = total(
         holding_change(instrument.market, unbooked.trade)
         for unbooked in instrument.unbooked_trades.values()

@@ -42,8 +42,13 @@ def may_overlap_stops(instrument: TradedInstrument, order: RequestedOrder) -> bo
 
     That is allowed only if it seems lost or keeps getting lost, and the venue would not let both trade.
     """
+    # Reduce-only keeps an exit and the stops within the position. So an exit may overlap them even after a lost
+    # placement has been given up.
     if instrument.is_capped_by_reduce_only and order.role == "exit":
-        return order.undelivered_tries >= MAX_LOST_CLOSES or order in instrument.orders_with_lost_close
+        keeps_getting_lost = order.undelivered_tries >= MAX_LOST_CLOSES
+        return keeps_getting_lost or order in instrument.orders_with_lost_close
+
+    # Otherwise it overlaps only while a placement cannot be found at the venue, and a surplus stop would be harmless.
     return order in instrument.orders_with_lost_close and instrument.may_repeat_stop
 
 
@@ -74,30 +79,48 @@ def unreserved_quantity(instrument: TradedInstrument, side: Side) -> Decimal:
 
 def has_room_for(instrument: TradedInstrument, closing_order: RequestedOrder, quantity: Decimal) -> bool:
     """Return whether a closing order may be sent now, beside the closing orders that are at the venue."""
-    side = closing_order.request.side
-    at_venue = closing_placements(instrument, side)
-    fits = quantity <= unreserved_quantity(instrument, side)
+    fits_position = quantity <= unreserved_quantity(instrument, closing_order.request.side)
+    obstacles = _placements_to_cancel_first(instrument, closing_order, fits_position=fits_position)
+    if obstacles:
+        return _may_go_ahead_of(instrument, closing_order, quantity, obstacles)
+    return fits_position or may_overlap_stops(instrument, closing_order)
 
-    # The protective orders for the same quantity must be canceled first. So must limit exits, if it does not fit.
+
+def _placements_to_cancel_first(
+    instrument: TradedInstrument, closing_order: RequestedOrder, *, fits_position: bool
+) -> list[TrackedPlacement]:
+    """Return the orders that must leave the venue before a closing order is sent, so that nothing is closed twice.
+
+    These are the stops and take-profits for the same quantity. Limit exits must leave too, unless the closing order
+    `fits_position` beside all that is at the venue.
+    """
+    at_venue = closing_placements(instrument, closing_order.request.side)
     protective = (placement for placement in at_venue if placement.order.role in PROTECTIVE)
     to_cancel = (placement for placement in protective if must_cancel_for(instrument, closing_order, placement.order))
     obstacles = [placement for placement in to_cancel if reserves_position(instrument, placement)]
-    if not fits:
+    if not fits_position:
         obstacles += [placement for placement in at_venue if placement.order.is_limit_exit]
-    if not obstacles:
-        return fits or may_overlap_stops(instrument, closing_order)
+    return obstacles
 
-    # It goes ahead of orders that are lost or cannot be canceled, but only if the venue keeps both from trading.
-    position_after = instrument.closable_quantity(side) - quantity
-    is_exit_or_full_close = closing_order.role == "exit" or position_after < instrument.market.lot_size
+
+def _may_go_ahead_of(
+    instrument: TradedInstrument, closing_order: RequestedOrder, quantity: Decimal, obstacles: list[TrackedPlacement]
+) -> bool:
+    """Return whether a closing order may be sent although `obstacles`, which close the same quantity, have not ended.
+
+    That is the last resort if they are lost or cannot be canceled, and only if the venue keeps both from trading.
+    """
     are_all_stuck = all(
         placement.is_possibly_lost_stop or (placement.status == "canceling" and placement.cancels_sent >= MAX_CANCELS)
         for placement in obstacles
     )
-    is_overlap_harmless = instrument.is_capped_by_reduce_only or (
-        instrument.may_repeat_stop and all(placement.is_possibly_lost_stop for placement in obstacles)
-    )
-    return is_overlap_harmless and is_exit_or_full_close and are_all_stuck
+    are_all_lost_stops = all(placement.is_possibly_lost_stop for placement in obstacles)
+    is_overlap_harmless = instrument.is_capped_by_reduce_only or (instrument.may_repeat_stop and are_all_lost_stops)
+
+    # A triggered stop or take-profit must close the whole position, or a stuck order could also close another lot.
+    position_after = instrument.closable_quantity(closing_order.request.side) - quantity
+    is_exit_or_full_close = closing_order.role == "exit" or position_after < instrument.market.lot_size
+    return are_all_stuck and is_overlap_harmless and is_exit_or_full_close
 
 
 def after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, call: VenueCall) -> Iterator[VenueCall]:
@@ -121,6 +144,7 @@ def after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, call: 
         yield call._replace(payload=ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS))
         return
 
+    # The position has changed if the reads show a new trade, or a tradable difference between account and book.
     if instrument.unbooked_trades:
         return
     if is_spot and tradable_quantity(instrument, abs(instrument.account_holding - instrument.position)) > ZERO:

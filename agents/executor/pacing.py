@@ -1,7 +1,10 @@
 """Chooses the next call to the venue: the most urgent one that no rate limit and no backoff holds back.
 
-A call is *throttled* if the venue has turned it away for a rate limit, or because it is busy.
+A call is *throttled* if the venue has turned it away for a rate limit, or because it is busy. Less urgent calls then
+*queue* behind it for a while, so that they do not use up the rate limit that it needs.
 """
+
+from typing import NamedTuple
 
 from quorum.agents.executor import auctions
 from quorum.agents.executor.calls import Priority, VenueCall
@@ -38,49 +41,69 @@ URGENT_BACKOFF_S = 0.5
 """This is the longest wait while a stop is missing, for `URGENT_TRIES` failures. `Retry-After` still counts."""
 
 
+class _QueueHead(NamedTuple):
+    """A throttled call behind which others queue. The most urgent one compares lowest."""
+
+    priority: Priority
+    due_at: int
+    throttled_since: int
+
+
+_NO_QUEUE_HEAD = _QueueHead(Priority.RETRY, 0, 0)
+"""This stands in if no throttled call is due. It has the lowest priority, so the other calls go ahead of it."""
+
+
 def dequeue_call(state: ExecutorState, calls: list[VenueCall]) -> VenueCall | None:
-    """Return the most urgent call that may be made now, if any, and record whether it jumps a rate limit's queue."""
-    # Under a rate limit, calls queue behind a more urgent one, but only for a limited time.
-    unqueued = _without_queued_calls(state, calls)
-    candidates = unqueued if state.now < state.queue_until else calls
+    """Return the most urgent call to the venue that may be made now, or None.
+
+    After a call has met a rate limit, less urgent ones queue behind it, but only until `state.queue_until`. This
+    records in `state.has_jumped_queue` whether the returned call goes ahead only because that time is up.
+    """
+    calls_not_queued = _without_queued_calls(state, calls)
+    is_queue_enforced = state.now < state.queue_until
+    candidates = calls_not_queued if is_queue_enforced else calls
     ready = [call for call in candidates if _is_ready(state, call)]
     if not ready or state.now < state.global_backoff.until:
         return None
 
     most_urgent = min(ready, key=lambda call: _urgency_key(state, call))
-    state.has_jumped_queue = most_urgent not in unqueued
+    state.has_jumped_queue = most_urgent not in calls_not_queued
     return most_urgent
 
 
 def _without_queued_calls(state: ExecutorState, calls: list[VenueCall]) -> list[VenueCall]:
-    """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting."""
-    if state.now >= state.shared_rate_limit_until:
+    """Return `calls` without the reads and entries that would use up a rate limit which a more urgent call needs."""
+    if state.now >= state.shared_rate_limit_until:  # no read or cancel has met a rate limit recently
         return calls
 
     # The head of the queue is the most urgent call that is due, and that the venue has throttled.
     throttled = [call for call in calls if _backoff_of(state, call).throttled_since != 0]
     throttled_instruments = {call.instrument for call in throttled}
-    queue = [
-        (call.priority, call.due_at, _backoff_of(state, call).throttled_since)
+    due_throttled = [
+        _QueueHead(call.priority, call.due_at, _backoff_of(state, call).throttled_since)
         for call in throttled
         if call.due_at <= state.now
     ]
-    head_priority, head_due_at, head_throttled_since = min(queue, default=(Priority.RETRY, 0, 0))
+    head = min(due_throttled, default=_NO_QUEUE_HEAD)
+    return [call for call in calls if _may_pass_queue(state, call, head, throttled_instruments)]
 
-    unqueued = []
-    for call in calls:
-        is_urgent = call.priority <= Priority.RECHECK or (call.priority, call.due_at) <= (head_priority, head_due_at)
-        has_separate_limit = isinstance(call.payload, ReadQuote)
 
-        # A call that has not been throttled itself waits only briefly: the limit may not apply to it.
-        waits_until = max(head_throttled_since, call.due_at) + _max_queue_wait_ns(state.answer_number)
-        has_waited = state.now > waits_until and _backoff_of(state, call).throttled_since == 0
+def _may_pass_queue(state: ExecutorState, call: VenueCall, head: _QueueHead, throttled_instruments: set[str]) -> bool:
+    """Return whether a call need not wait behind `head`, the most urgent call that has met the venue's rate limit."""
+    # A lower priority is more urgent. Cancels, stops, exits and rereads of the trading filters never queue.
+    never_queues = call.priority <= Priority.RECHECK
+    is_as_urgent_as_head = (call.priority, call.due_at) <= (head.priority, head.due_at)
+    has_separate_limit = isinstance(call.payload, ReadQuote)  # quotes are public calls
+    if never_queues or is_as_urgent_as_head or has_separate_limit:
+        return True
 
-        # In an instrument that has not met the limit, the reads on which a stop or an exit depends do not wait at all.
-        is_exempt = call.priority is Priority.CLARIFY and call.instrument not in throttled_instruments
-        if is_urgent or has_separate_limit or has_waited or is_exempt:
-            unqueued.append(call)
-    return unqueued
+    # A call that has not been throttled itself waits only briefly: the limit may not apply to it.
+    waits_until = max(head.throttled_since, call.due_at) + _max_queue_wait_ns(state.answer_number)
+    if state.now > waits_until and _backoff_of(state, call).throttled_since == 0:
+        return True
+
+    # In an instrument that has not met the limit, the reads on which a stop or an exit depends do not wait at all.
+    return call.priority is Priority.CLARIFY and call.instrument not in throttled_instruments
 
 
 def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> bool:
@@ -141,23 +164,18 @@ def update_backoffs(state: ExecutorState, command: Command, result: object) -> N
 
 def _back_off(state: ExecutorState, command: Command, result: VenueFailure | Refusal) -> None:
     """Delay the repeat of a call that has failed or been throttled. In most cases, delay all other calls too."""
+    # Backoffs that ran out minutes ago are dropped.
     forget_before = state.now - READ_OVERLAP_NS
     state.backoffs = {key: backoff for key, backoff in state.backoffs.items() if backoff.until > forget_before}
     call_backoff = state.backoffs.setdefault(backoff_key(state, command), CallBackoff())
+
+    # The waits grow with each failure. They stay short while a position lacks its stop, unless the venue asks for more.
     retry_after_s = result.retry_after_s if isinstance(result, Refusal) else 0
     is_stop_missing = any(lacks_stop(instrument) for instrument in state.instruments.values() if instrument.is_listed)
 
-    # Other calls go on if a missing stop can follow a rejected close at once, or if the instrument is known to fail.
-    if isinstance(result, Refusal):
-        is_close = isinstance(command, Place) and _first_placement(state, command).is_immediate_close
-        may_call_at_once = not retry_after_s and state.global_backoff.failures == 0
-        others_go_on = is_stop_missing and is_close and may_call_at_once
-    else:
-        others_go_on = state.is_known_to_fail(command)
-
     # The call itself waits twice as long as the others, so that one broken endpoint does not starve them.
     backoffs_with_factor = [(call_backoff, 2)]
-    if not others_go_on:
+    if not _may_other_calls_go_on(state, command, result, is_stop_missing=is_stop_missing):
         backoffs_with_factor.append((state.global_backoff, 1))
 
     # An order's timeout is pause enough, so its wait counts from when it was sent.
@@ -173,6 +191,20 @@ def _back_off(state: ExecutorState, command: Command, result: VenueFailure | Ref
         _record_throttling(state, call_backoff, result)
 
 
+def _may_other_calls_go_on(
+    state: ExecutorState, command: Command, result: VenueFailure | Refusal, *, is_stop_missing: bool
+) -> bool:
+    """Return whether only the failed `command` has to back off, and not all calls to the venue."""
+    # A failure in an instrument that is delisted or keeps failing says nothing about the other instruments.
+    if isinstance(result, VenueFailure):
+        return state.is_known_to_fail(command)
+
+    # If the venue turns away the order that was to close an unprotected position, the stop may be sent at once.
+    is_close = isinstance(command, Place) and _first_placement(state, command).is_immediate_close
+    may_call_at_once = not result.retry_after_s and state.global_backoff.failures == 0
+    return is_stop_missing and is_close and may_call_at_once
+
+
 def _record_throttling(state: ExecutorState, backoff: CallBackoff, result: VenueFailure | Refusal) -> None:
     """Record whether a failed call met a rate limit or a busy venue. If so, have less urgent calls queue behind it."""
     is_throttled = result.is_throttled if isinstance(result, VenueFailure) else result.kind == "busy"
@@ -185,20 +217,25 @@ def _record_throttling(state: ExecutorState, backoff: CallBackoff, result: Venue
     if isinstance(result, VenueFailure):  # a read or a cancel has met the limit, so all calls may share it
         state.shared_rate_limit_until = state.now + RECONCILE_NS
 
-    # Calls queue when it is first throttled, and again whenever a call that goes ahead of it fares no better.
-    if backoff.failures == 1 or state.has_jumped_queue:
+    # Less urgent calls start to wait at this call's first failure. They wait again if this call was itself one of them,
+    # and has met the limit when it went ahead: so the limit does apply to them.
+    is_first_failure = backoff.failures == 1
+    if is_first_failure or state.has_jumped_queue:
         state.queue_until = state.now + _max_queue_wait_ns(state.answer_number)
 
 
 def _max_queue_wait_ns(answer_number: int) -> int:
-    """Return how long to wait behind a call that may never be served.
+    """Return the longest time for which other calls wait behind one that has met the venue's rate limit.
 
-    The wait varies from answer to answer, because a fixed time could match the period of the venue's rate limit.
+    The wait varies, because a fixed time could match the period of that limit. The executor uses no randomness, so
+    `answer_number`, the count of the venue's answers so far, picks a jitter of 1 to 7 seconds.
     """
-    return POLL_NS + (1 + answer_number % 7) * NS_PER_S
+    jitter_s = 1 + answer_number % 7
+    return POLL_NS + jitter_s * NS_PER_S
 
 
 def _first_placement(state: ExecutorState, command: Place) -> TrackedPlacement:
+    """Return the tracked placement that a command sends; for an OCO order, the first of its two halves."""
     params = command.placements[0]
     return state.instruments[params.instrument].working_placements[params.id]
 

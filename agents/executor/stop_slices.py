@@ -5,10 +5,11 @@ A stop is enlarged by an additional order at the venue, a *slice*, and not repla
 
 from collections.abc import Iterator
 from decimal import Decimal
+from typing import NamedTuple
 
 from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
 from quorum.agents.executor.instrument import TradedInstrument
-from quorum.agents.executor.orders import Amendment, TrackedPlacement
+from quorum.agents.executor.orders import Amendment, RequestedOrder, TrackedPlacement
 from quorum.agents.executor.overlap import (
     after_fresh_reads,
     blocked_by_entries_until,
@@ -40,71 +41,109 @@ def resting_stop_calls(
     A stop is enlarged by an additional order, a slice, so that what is protected stays protected. A new slice may form
     an OCO order with a take-profit among `oco_candidates`.
     """
-    order = stop.order
     market = instrument.market
-    side = order.request.side
-    slices = [
-        placement
-        for placement in closing_placements(instrument, side)
-        if placement.order.role in PROTECTIVE and placement.order.lot_id == order.lot_id
-        if reserves_position(instrument, placement)
-    ]
-
-    # Two kinds of slice are not waited for: those of a replaced stop under reduce-only, and those that may be lost and
-    # may be repeated. If a lost one turns up, one slice is canceled.
-    replaced = []
-    if order.request.replaces and instrument.is_capped_by_reduce_only:
-        replaced = [placement for placement in slices if placement.order is not order]
-    slices = [placement for placement in slices if placement not in replaced]
-    lost = [placement for placement in slices if placement.is_possibly_lost_stop and instrument.may_repeat_stop]
-    slices = [placement for placement in slices if placement not in lost]
-    disregarded = replaced + lost
+    slices, replaced, lost = _slices_of(instrument, stop.order)
     yield from _repair_calls(instrument, stop, state.now)
 
     uncovered = stop.quantity - total(placement.remaining for placement in slices)  # negative if too much rests
     if uncovered >= ZERO:
         uncovered = floor_to_step(uncovered, market.lot_size)
-        if uncovered == ZERO:  # a stop in an older, finer lot size stays
+        if uncovered == ZERO:  # less than one lot size is missing, as for a stop in an older, finer lot size
             return
     uncovered = min(uncovered, market.max_quantity or uncovered)
 
-    # Add a slice if that is possible. Without the log, a broker's stop is never canceled, so it takes any number.
-    is_entry_working = order.lot_id in instrument.orders
-    max_slices = MAX_SLICES if is_entry_working else MAX_SLICES + 1
-    has_max_slices = len(slices) >= max_slices and not (state.log_outage_since != 0 and market.has_fence)
+    # An existing slice is resized if too much rests, or if the venue would take no further slice of this size.
+    has_max_slices = _has_max_slices(state, instrument, stop.order, len(slices))
     if uncovered < ZERO or has_max_slices or tradable_quantity(instrument, uncovered, stop.trigger_price) == ZERO:
         yield from _resize_smallest_slice(instrument, stop, slices, uncovered)
-    elif uncovered <= unreserved_quantity(instrument, side) + total(placement.remaining for placement in disregarded):
-        retry_at = order.retry_resting_at if order.is_triggered else order.retry_at
-        due_at = max(retry_at, _repeat_lost_stop_at(lost), blocked_by_entries_until(instrument))
-        call = VenueCall(Priority.PROTECT, _plan_slice(market, stop, oco_candidates, uncovered), due_at)
-        if any(placement.status == "open" for placement in disregarded):  # the old stop may have filled
-            yield from after_fresh_reads(state, instrument, call)
+        return
+
+    # A new slice must fit into the position beside the other closing orders. It may overlap replaced and lost slices.
+    order = stop.order
+    overlapped = replaced + lost
+    overlapped_quantity = total(placement.remaining for placement in overlapped)
+    if uncovered > unreserved_quantity(instrument, order.request.side) + overlapped_quantity:
+        return
+
+    retry_at = order.retry_resting_at if order.is_triggered else order.retry_at
+    due_at = max(retry_at, _repeat_lost_stop_at(lost), blocked_by_entries_until(instrument))
+    call = VenueCall(Priority.PROTECT, _plan_slice(market, stop, oco_candidates, uncovered), due_at)
+    if any(placement.status == "open" for placement in overlapped):  # the old stop may have filled
+        yield from after_fresh_reads(state, instrument, call)
+    else:
+        yield call
+
+
+class _Slices(NamedTuple):
+    """The protective orders at the venue for one lot, by whether they count towards its stop's quantity."""
+
+    counted: list[TrackedPlacement]
+    replaced: list[TrackedPlacement]
+    lost: list[TrackedPlacement]
+
+
+def _slices_of(instrument: TradedInstrument, stop: RequestedOrder) -> _Slices:
+    """Return the protective orders at the venue for a stop's lot, and set apart those that a new one may overlap."""
+    placements = [
+        placement
+        for placement in closing_placements(instrument, stop.request.side)
+        if placement.order.role in PROTECTIVE and placement.order.lot_id == stop.lot_id
+        if reserves_position(instrument, placement)
+    ]
+
+    # Under reduce-only, two stops cannot reverse the position. So a moved stop need not wait for the old one's cancel.
+    may_overlap_old_stop = bool(stop.request.replaces) and instrument.is_capped_by_reduce_only
+    slices = _Slices(counted=[], replaced=[], lost=[])
+    for placement in placements:
+        if may_overlap_old_stop and placement.order is not stop:
+            slices.replaced.append(placement)
+        elif placement.is_possibly_lost_stop and instrument.may_repeat_stop:  # if it turns up, one slice is canceled
+            slices.lost.append(placement)
         else:
-            yield call
+            slices.counted.append(placement)
+    return slices
+
+
+def _has_max_slices(state: ExecutorState, instrument: TradedInstrument, stop: RequestedOrder, slice_count: int) -> bool:
+    """Return whether a stop that rests at the venue as `slice_count` orders may get no further one."""
+    # During an outage of the log, a stop at a broker that fences off other executors is never canceled to be resized.
+    # It can only grow by further orders, so it may have any number.
+    if state.log_outage_since != 0 and instrument.market.has_fence:
+        return False
+
+    # The last order is kept for the time after the entry has ended, when the stop's final quantity is known.
+    is_entry_working = stop.lot_id in instrument.orders
+    return slice_count >= (MAX_SLICES if is_entry_working else MAX_SLICES + 1)
 
 
 def _resize_smallest_slice(
     instrument: TradedInstrument, stop: ProtectiveOrder, slices: list[TrackedPlacement], change: Decimal
 ) -> Iterator[VenueCall]:
-    """Yield the cancel or amendment of a stop's smallest order at the venue, so that it changes by a signed quantity.
+    """Yield the call that changes a stop's quantity by the signed `change`, through the smallest of its `slices`.
 
-    After a cancel, a later step places it again in its new size.
+    The slices are the stop's orders at the venue. That one is amended if possible. Otherwise it is canceled, and a
+    later step places it again in its new size.
     """
+    # The quantities are reliable only while all slices rest at the venue, and their fills are booked.
     if not slices or not all(placement.is_open_and_booked for placement in slices):
         return
 
-    # A slice that must never be canceled comes last.
+    # A slice that must never be canceled is chosen only if there is no other.
     smallest = min(slices, key=lambda placement: (placement.next_cancel_at == NEVER, placement.remaining))
     new_quantity = tradable_quantity(instrument, max(smallest.remaining + change, ZERO), stop.trigger_price)
 
-    # Nothing protects its quantity in between, so a slice is enlarged only for a notable gain. An excess always goes.
+    # An excess is always removed. But a cancel leaves a slice's quantity unprotected for a moment, so it is enlarged
+    # only for a notable gain, and only if the venue would take a new stop.
     is_notable_gain = new_quantity >= smallest.remaining * (1 + MIN_GROWTH)
-    if change < ZERO or (is_notable_gain and not is_stop_irreplaceable(instrument)):
-        has_room = change <= max(unreserved_quantity(instrument, stop.order.request.side), ZERO)
-        may_amend = new_quantity > ZERO and smallest.order is stop.order and has_room
-        amendment = Amendment(stop.order, new_quantity, stop.trigger_price) if may_amend else None
-        yield VenueCall(Priority.CANCEL, smallest, amendment=amendment)
+    if change >= ZERO and (not is_notable_gain or is_stop_irreplaceable(instrument)):
+        return
+
+    # An amendment takes effect at once, so it must not make the closing orders add up to more than the position.
+    fits_position = change <= max(unreserved_quantity(instrument, stop.order.request.side), ZERO)
+    is_slice_of_this_stop = smallest.order is stop.order
+    may_amend = new_quantity > ZERO and is_slice_of_this_stop and fits_position
+    amendment = Amendment(stop.order, new_quantity, stop.trigger_price) if may_amend else None
+    yield VenueCall(Priority.CANCEL, smallest, amendment=amendment)
 
 
 def _plan_slice(
@@ -123,8 +162,14 @@ def _plan_slice(
 
 
 def _repeat_lost_stop_at(lost: list[TrackedPlacement]) -> int:
-    """Return when to repeat a stop. Each wait is a second longer, since all may arrive and must be looked up."""
-    return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if len(lost) > 1 else 0
+    """Return when to send a stop again whose earlier placements, oldest first in `lost`, seem not to have arrived.
+
+    The first repeat goes at once, which is 0. Each further one waits a second longer, because all of them may still
+    arrive and must be looked up.
+    """
+    if len(lost) <= 1:
+        return 0
+    return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S
 
 
 def _repair_calls(instrument: TradedInstrument, stop: ProtectiveOrder, now: int) -> Iterator[VenueCall]:

@@ -30,7 +30,7 @@ def mark_all_dirty(desk: Desk) -> None:
 
 
 def mark_clean(desk: Desk, instrument: InstrumentState) -> None:
-    """Record that an instrument's goal is up to date with all its changes."""
+    """Clear an instrument's dirty mark, because the current decision has taken its changes into account."""
     del desk.dirty[instrument.name]
 
 

@@ -150,14 +150,20 @@ class InstrumentState:
         return quantity
 
     def entry_price(self) -> Decimal:
-        """Return the open position's average entry price. For a rolled future, it allows for the earlier contracts."""
+        """Return the open position's average entry price.
+
+        After a futures roll it is shifted by `entry_offset`, so that the PnL of the earlier contracts still counts.
+        """
         average = self.position.cost / (self.position.quantity * self.spec.multiplier)
         return average + self.trade.entry_offset if self.trade else average
 
     # The prices that call for a decision. All others are quiet, and a backtest skips them.
 
     def stop_watching(self) -> None:
-        """Make all prices and bars quiet. Each decision begins with this, and then watches what it needs."""
+        """Drop all requests for a decision at a price or a bar. Each decision begins with this, and makes new ones.
+
+        A price from `quiet_from` to `quiet_to` causes no decision, so that range becomes endless.
+        """
         self.quiet_from = -inf
         self.quiet_to = inf
         self.watched_bar = NEVER
@@ -172,7 +178,7 @@ class InstrumentState:
 
     def watch_next_price(self) -> None:
         """Ask for a decision at the next price, whatever it is."""
-        self.quiet_from = inf
+        self.quiet_from = inf  # any price below `quiet_from` causes a decision
 
     def watch_close(self, bars: int) -> None:
         """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
@@ -197,8 +203,9 @@ def instruments_of(book: Book) -> list[InstrumentState]:
         instrument.primary = instrument.listings[0]
         instrument.is_routed = len(listing_indexes) > 1
 
-        # These settings keep an instrument flat: always, outside its membership of the universe, or near its expiry.
+        # An instrument has a timetable if its settings keep it flat at certain times: always, while it is no member of
+        # the universe, near its expiry, or before each close.
         spec = instrument.spec
-        is_ever_barred = spec.kept_flat or spec.member or spec.expiry
-        instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
+        is_flat_at_times = spec.kept_flat or spec.member or spec.expiry or book.strategy.flat_before_close_min
+        instrument.has_timetable = bool(is_flat_at_times)
     return instruments

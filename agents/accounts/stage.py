@@ -96,9 +96,12 @@ def _settle(
 ) -> Decimal | None:
     """Book cash, realized PnL and a fee, and emit `PositionChanged`. If that ends a round trip, return its net PnL.
 
-    The amounts are in the instrument's quote currency, unless a funding payment names another.
+    The caller has already updated the position. The amounts are in the instrument's quote currency, unless a funding
+    payment names another. `cash_paid` is negative for a sale, and excludes the fee. `reason` is None for a fill.
     """
     accounts = desk.accounts
+
+    # Find the currency of the amounts. For an instrument that is quoted in the book's currency, it is empty.
     if type(event) is FundingPaid and event.currency:
         currency = event.currency
     else:
@@ -120,6 +123,7 @@ def _settle(
     agenda.activate(desk, instrument)
     request_mark(desk)
 
+    # Report the position and the totals. The round trip adds up these events, and returns its PnL if this one ends it.
     position = instrument.position
     underlying_quantity = position.quantity * instrument.spec.multiplier
     average_price = plain(AVERAGE.divide(position.cost, underlying_quantity)) if underlying_quantity != 0 else ZERO
@@ -239,7 +243,8 @@ def next_mark_at(desk: Desk) -> int:
 def request_mark(desk: Desk) -> None:
     """Set a timer for the next time at which equity is marked to market, unless one is set.
 
-    A backtest asks for few marks, because its equity follows from the prices until something is booked again.
+    Marks are made only on request, as after a fill. A backtest needs no more, because between two bookings its reports
+    can derive the equity from the prices.
     """
     accounts = desk.accounts
     if not accounts.is_mark_scheduled:

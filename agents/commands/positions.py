@@ -13,16 +13,19 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a flat instrument needs a new signal to enter again, as after its last trade was stopped out."""
     signal = instrument.signal
     listing = instrument.routed_listing
-    if listing.goal.is_manual or listing.position_with_entries(1) or listing.position_with_entries(-1):
+    is_flat = listing.position_with_entries(1) == 0 and listing.position_with_entries(-1) == 0
+    if listing.goal.is_manual or not is_flat:
         return False
 
-    # There are two locks: a book that needs a vote for each entry awaits a new one, or the strategy's target is locked
-    # out until the strategy changes sides.
-    needs_votes = desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
-    awaits_vote = needs_votes and signal.locked_side != 0
+    # The first lock: the side of the last vote has ended, and the book needs a new vote to enter. That does not apply
+    # if the votes can only veto (mode `advisory`), or are on the whole portfolio.
+    needs_vote_to_enter = desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    awaits_new_vote = needs_vote_to_enter and signal.locked_side != 0
+
+    # The second lock: the book has given up the side that the strategy still wants, and no operator has unlocked it.
     is_target_locked_out = signal.latest_target is not None and signal.latest_target.is_locked_out
-    has_signal_ended = listing.signal_end.side != 0
-    return awaits_vote or (is_target_locked_out and has_signal_ended)
+    has_given_up_side = listing.signal_end.side != 0  # unlocking resets it to 0
+    return awaits_new_vote or (is_target_locked_out and has_given_up_side)
 
 
 def unlock(desk: Desk, command: UnlockRequested) -> None:

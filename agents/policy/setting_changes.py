@@ -147,7 +147,9 @@ def _open_instrument_refusal(before: Book, after: Book, old_spec: Instrument, ou
         return f"another listing's signal would take over {outstanding}; close the position before changing routing"
 
     # A foreign position was paid either with exchanged cash or with a loan, and must be closed in the same way.
-    is_foreign = old_spec.quoted_in not in ("", money_of(before.currency))
+    # It is a loan if the venue charges swaps (overnight interest), which new settings could turn on or off.
+    book_currency = money_of(before.currency)  # its canonical name, such as USD for USDT
+    is_foreign = old_spec.quoted_in not in ("", book_currency)  # empty if the instrument names no currency
     if is_foreign and is_bought_outright(old_spec, before) != is_bought_outright(old_spec, after):
         return f"swaps decide whether cash is exchanged for it, so they cannot begin or end with {outstanding}"
     return ""
@@ -184,11 +186,19 @@ def _depends_on_instrument_order(book: Book) -> bool:
     rule = book.strategy.rule
     if isinstance(rule, str):  # a keyword, such as `none` or `external`
         return False
-    return not rule.sees_symbols if rule.has_portfolio else rule.reads_places
+
+    # A portfolio returns its weights by index, unless its code refers to instruments by symbol.
+    if rule.has_portfolio:
+        return not rule.sees_symbols
+    # A rule for one instrument at a time needs the order only if it reads its index, or pairs neighbors with `other()`.
+    return rule.reads_places
 
 
 def account_names(book: Book) -> set[str]:
-    """Return names that tell a book's accounts from all others. A user's own executor has an account at each venue."""
+    """Return a name for each of a book's trading accounts. Two books share an account if they have a name in common.
+
+    With the user's own executor, one name stands for a separate account at each venue, so the venue is added to it.
+    """
     return {
         f"{account.name} at {venue}" if account.kind == "own" else account.name
         for venue, account in book.accounts.items()

@@ -98,13 +98,15 @@ def _wide_stop_rejection(
         max_risk_pct = desk.exact["risk_per_trade_pct"]
         too_wide = Rejection("the stop is too wide", "risk_per_trade_pct", figure(max_risk_pct))
 
-        # Without a stop, the whole entry price can be lost.
+        # This is the loss per unit. Without a stop, the whole entry price can be lost.
         unit_loss = loss_at_stop(desk, instrument, side, entry_price, PriceLevel(stop)) if stop else float(entry_price)
-        if isinstance(unit_loss, Rejection):
+        if isinstance(unit_loss, Rejection):  # the loss cannot be estimated, for lack of a usable ATR
             return too_wide
+
+        # The stop covers the position with its working entries, or during a futures roll all that is being rolled.
         quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
-        loss = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
-        if loss * 100 > valuation.equity(desk) * max_risk_pct:
+        loss_if_stopped = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
+        if loss_if_stopped * 100 > valuation.equity(desk) * max_risk_pct:
             return too_wide
 
     if desk.limits.min_reward_to_risk:
@@ -136,12 +138,18 @@ def review_working_entries(desk: Desk) -> Iterator[InstrumentState]:
         if not orders:
             continue
         entries = [order for order in orders.values() if order.params.role == "entry" and not order.is_canceling]
-        for side in dict.fromkeys(entry.params.side for entry in entries):
-            headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING_TOLERANCE)
-            rooms = headroom.for_entry(_exposure_at_highest_fill(desk, instrument, side), side)
+        entry_sides = dict.fromkeys(entry.params.side for entry in entries)
+        for side in entry_sides:
+            if headroom is None:  # with a trace more equity, so that rounding alone breaks no limit
+                headroom = Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING_TOLERANCE)
 
-            # Between the full reviews only temporary limits count, of which net exposure is one.
-            if any(room.free_notional < ZERO for room in rooms if is_full_review or room.limit.is_temporary):
+            # The exposure includes the working entries, so a limit is broken if its free notional is negative.
+            # Between the full reviews, only the limits whose headroom returns with fills count, such as net exposure.
+            headroom_per_limit = headroom.for_entry(_exposure_at_highest_fill(desk, instrument, side), side)
+            breaks_limit = any(
+                room.free_notional < ZERO for room in headroom_per_limit if is_full_review or room.limit.is_temporary
+            )
+            if breaks_limit:
                 yield instrument
                 break
 

@@ -20,8 +20,12 @@ from quorum.schemas.events.decisions import Route
 
 
 def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -> list[OrderIntent]:
-    """Choose the cheapest venue for a new position. Return the entries if that is this venue, and otherwise none."""
-    # After a late fill at another venue, that position is closed first.
+    """Choose the cheapest venue for a new position. Return the entries if they go ahead at this listing, or else none.
+
+    If another listing is cheaper, the goal moves there, and that listing works out new entries.
+    """
+    # A symbol is traded at one venue at a time. After a late fill at another, the entries wait until that position has
+    # been closed. Like entries that lack headroom, they are tried again when a position changes.
     if any(listing.position.quantity != 0 for listing in instrument.listings if listing is not instrument):
         agenda.wait_for_headroom(desk, instrument)
         return []
@@ -32,18 +36,18 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
     if is_entering or awaits_approval or instrument.position_on(instrument.goal.side) > 0:
         return entries
 
-    # Each listing is tried with the first entry.
+    # The first entry is priced at each listing. A listing is excluded if risk would reject the entry there.
     first_entry = entries[0]
     routes = {listing: _route_via(desk, listing, first_entry) for listing in instrument.listings}
     usable = [listing for listing in instrument.listings if not routes[listing].excluded]
-    if not usable:  # any of them may come back first
+    if not usable:  # any of them may become usable first, so the next bar of each causes another try
         for listing in instrument.listings:
             listing.watch_next_close()
 
-    # The best has the lowest net price to buy, or the highest to sell. The goal moves there, and is decided next.
-    # It waits while a position here is still being closed.
+    # The best has the lowest price after fees for a buy, and the highest for a sell.
     best = min(usable, key=lambda listing: routes[listing].net_price * first_entry.leg.side, default=instrument)
     if best is not instrument:
+        # The goal cannot move while a position here is still being closed.
         if instrument.position.quantity == 0 and not instrument.orders.working:
             move_to_listing(instrument, best)
             instrument.deferral = None
@@ -52,7 +56,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
 
     # The goal stays here even if no listing is usable. It must not enter at a price that lags the other venues'.
     if _has_lagging_price(instrument):
-        previous_deferral = instrument.deferral
+        previous_deferral = instrument.deferral  # why the entry waited at the last try, which this one replaces
         instrument.deferral = None
         reject(desk, first_entry, Rejection("stale price"), previous_deferral)
         return []

@@ -58,10 +58,18 @@ def screen(desk: Desk, instrument: InstrumentState, first_entry: OrderIntent) ->
 def check_entries(
     desk: Desk, instrument: InstrumentState, entries: list[OrderIntent], screening: Screening
 ) -> list[OrderIntent]:
-    """Run the pass-or-fail checks on an instrument's sized entries. Reject those that fail, and return the others."""
-    if confirmations := instrument.pending.confirmations:
+    """Run the pass-or-fail checks on an instrument's sized entries. Reject those that fail, and return those that pass.
+
+    `screening` is the result of the checks that ran on the first entry before sizing. An entry is left out without a
+    rejection if it has to wait, or follows one on its side that waits or has failed.
+    """
+    # While a person has yet to confirm an entry, all entries on its side wait.
+    confirmations = instrument.pending.confirmations
+    if confirmations:
         approvals.restore_proposal_ids(confirmations, entries)
         entries = approvals.entries_not_awaiting_person(confirmations, entries)
+
+    # A rejection by the screening stops all entries, and is logged once.
     if screening.rejection and entries:
         decisions.reject(desk, entries[0], screening.rejection, screening.previous_deferral)
         return []
@@ -76,7 +84,8 @@ def check_entries(
         entry.style_limit = styles.limit_price(desk, instrument, entry.leg)
         entry.previous_deferral = screening.previous_deferral
 
-        # The screening covers one side. A stop entry on the other side is a separate signal.
+        # The screening covers one side. A stop entry on the other side is another signal, so it needs a
+        # separate check against the book's past trades.
         rejection = None
         if side == screening.side:
             entry.routes = screening.routes
@@ -90,7 +99,8 @@ def check_entries(
             continue
 
         # A leg whose limit order has ended unfilled is priced again with the next bar.
-        if instrument.market.closed_until < entry.leg.retry_bar_end_s:
+        awaits_next_bar = instrument.market.closed_until < entry.leg.retry_bar_end_s
+        if awaits_next_bar:
             instrument.watch_next_close()
             blocked_sides.append(side)
             continue
@@ -110,18 +120,22 @@ def _drop_small_add(desk: Desk, entry: OrderIntent) -> None:
     leg = entry.leg
 
     # Only a new add gets a rejection in the log. The rest of an earlier order does not, nor does less than one lot
-    # beside a large position.
+    # beside a large position, nor the rebalancing of a portfolio's weight.
     is_large_position = instrument.position_on(leg.side) >= MANY_LOTS * instrument.spec.lot_size
     is_rounding = leg is instrument.goal.market_leg and entry.quantity == 0 and is_large_position
     is_new_add = not (leg.is_approved or leg.has_filled or is_rounding)
-    if is_new_add and instrument.goal.unit == "fraction":
+    is_portfolio_weight = instrument.goal.unit == "weight"
+    if is_new_add and not is_portfolio_weight:
         # A quantity of 0 was rounded down from less than one lot.
         limit_name = "lot_size" if entry.quantity == 0 else "min_notional"
         minimum = plain(getattr(instrument.spec, limit_name))
         notional = entry.quantity * valuation.unit_value(desk, instrument, leg.price)
         rejection = Rejection("too small", limit_name, f"{minimum:f}", str(to_cent(notional)))
         decisions.log_rejected_entry(desk, entry, rejection)
-    fix_entry_quantity(instrument, leg, leg.quantity - entry.quantity)
+
+    # The leg's quantity is the whole position once it has filled. Without the add, the leg is complete.
+    position_without_add = leg.quantity - entry.quantity
+    fix_entry_quantity(instrument, leg, position_without_add)
 
 
 def _is_new_signal(entry: OrderIntent) -> bool:

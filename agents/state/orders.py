@@ -60,7 +60,10 @@ class Order(Struct, gc=False):
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether this stop or take-profit still protects its lot. A stalled one does until its cancel is answered."""
+        """Whether this stop or take-profit counts as protecting its lot: it is not being canceled, or has stalled.
+
+        A stalled order has stopped filling while it was closing the position. It counts until its cancel is answered.
+        """
         return self.has_stalled or not self.is_canceling
 
     def expected_price(self) -> float:

@@ -27,6 +27,8 @@ class _Stopping(threading.Event):
     """
 
     def wait(self, timeout: float | None = None) -> bool:
+        """Wait until the event is set or `timeout` seconds have passed, and return whether it is set."""
+        # An endless wait is made of short ones, so that the main thread wakes up to run a pending signal handler.
         while timeout is None and not super().wait(WAKE_S):
             pass
         return super().wait(timeout)
@@ -45,6 +47,7 @@ def stop_on_signal() -> Iterator[threading.Event]:
     was_signaled = False
 
     def on_signal(signum: int, frame: FrameType | None) -> None:
+        """Begin a graceful shutdown at the first signal. At the second, exit with a shell's status for that signal."""
         nonlocal was_signaled
         del frame
         if was_signaled:

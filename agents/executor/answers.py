@@ -38,15 +38,18 @@ def on_answer(state: ExecutorState, answer: VenueAnswer) -> None:
     # An answer also advances the reconciliation if it is for the read that the round needs next.
     is_reconcile_read = False
     if state.reconcile_reads:
-        is_reconcile_read = pacing.backoff_key(state, state.reconcile_reads[0]) == pacing.backoff_key(state, command)
+        needed_type_and_subject = pacing.backoff_key(state, state.reconcile_reads[0])
+        is_reconcile_read = pacing.backoff_key(state, command) == needed_type_and_subject
 
     if isinstance(result, VenueFailure):
         if result.unreadable:
             _on_unreadable(state, command, result)
 
-        # The venue may have suspended or dropped the market. Markets take seconds to download, so a stop goes first.
+        # The venue may have suspended or dropped the market, so its list of markets is read again, at most once a
+        # minute. That download takes seconds, so it starts only after a short delay, in which a stop can be sent.
         if isinstance(command, Place | ReadQuote):
-            state.recheck_markets(max(RECONCILE_NS, state.now + FAST_POLL_NS - state.markets_read_at))
+            earliest_recheck_at = state.now + FAST_POLL_NS
+            state.recheck_markets(after_ns=max(RECONCILE_NS, earliest_recheck_at - state.markets_read_at))
         if is_reconcile_read:
             reconcile.on_read_failed(state)
         return
@@ -70,12 +73,13 @@ def _on_unreadable(state: ExecutorState, command: Command, failure: VenueFailure
     match command:
         case ReadTrades(instrument_id):
             trades.on_incomplete_trades(state, state.instruments[instrument_id], failure.trades)
-        case ReadOrders(instrument_id):  # lookups stand in for the list
+        case ReadOrders(instrument_id):  # without the list of open orders, each is looked up by itself
             for placement in state.instruments[instrument_id].working_placements.values():
                 placement.next_lookup_at = min(placement.next_lookup_at, placement.looked_up_at + POLL_NS)
         case Place((params, *_)) if params.order_type == "stop":
-            # The stop may have been rejected. Where a duplicate is harmless, one lookup that misses it settles that.
-            # A moved stop needs no such haste, since it falls back on the old one.
+            # The answer may have been a rejection, which leaves the position without a stop. Where a duplicate would be
+            # harmless, the stop is marked so that it counts as failed as soon as one lookup does not find it.
+            # A stop that replaces another needs no such haste, since the old one protects the position.
             instrument = state.instruments[params.instrument]
             placement = instrument.working_placements[params.id]
             is_moved_stop = bool(placement.order.request.replaces) and not placement.order.is_accepted

@@ -26,6 +26,7 @@ OVERDUE_NS = 5 * NS_PER_MIN
 
 
 def _cutoff_at(order: RequestedOrder) -> int:
+    """Return when the venue stops taking orders and cancels for an order's auction; 0 if the order is for none."""
     request = order.request
     return request.auction_at - CUTOFF_NS[request.auction] if request.auction else 0
 
@@ -116,7 +117,8 @@ def _has_missed_the_open(order: RequestedOrder, now: int) -> bool:
     The strategy may have changed its mind on the bars since. If it has not, the desk sends a new exit at once.
     """
     is_unsent_exit = order.is_market_exit and order.placement_count == 0
-    return is_unsent_exit and 0 < order.request.place_from < now - OVERDUE_NS
+    opens_at = order.request.place_from  # 0 for an order that did not have to wait
+    return is_unsent_exit and 0 < opens_at < now - OVERDUE_NS
 
 
 def report_rejection(state: ExecutorState, order: RequestedOrder, reason: str) -> None:

@@ -105,7 +105,8 @@ def _wanted_stops(
         return []
     stops = [protective for protective in protective_orders if protective.order.role == "stop"]
 
-    # No stop makes room for an order that cannot be sent, as when that must wait for a stop that may be lost.
+    # No stop is canceled for a closing order that could not be sent anyway. One such case is a stop that was sent but
+    # cannot be found: the closing order must wait for it, unless the venue would keep both from trading.
     awaits_lost_stop = any(
         must_cancel_for(instrument, closing_order, placement.order)
         for placement in instrument.working_placements.values()
@@ -157,7 +158,10 @@ def _amendment_for_move(
 def _immediate_close_calls(
     state: ExecutorState, instrument: TradedInstrument, close: DueClose | None
 ) -> Iterator[VenueCall]:
-    """Yield the repeat of a closing order that may be lost, and the order for `close` if the position has room."""
+    """Yield the calls that send market and immediate-or-cancel orders to reduce the position.
+
+    One that seems lost is sent again. `close` is sent once the other closing orders leave enough position for it.
+    """
     for placement in instrument.working_placements.values():
         is_lost_and_wanted = placement.is_possibly_lost_close and placement.order.is_wanted
         if is_lost_and_wanted and placement.remaining <= instrument.closable_quantity(placement.params.side):
@@ -167,7 +171,8 @@ def _immediate_close_calls(
         return
     call = VenueCall(Priority.PROTECT, [_plan_close(close, state.now)], blocked_by_entries_until(instrument))
 
-    # If another closing order or the stop may trade as well, the position is checked just before this is sent.
+    # An order that seems lost, or a stop that stays at the venue, may have closed the position already, so trades are
+    # read just before sending. An order that keeps failing beside its stop skips that read, to spare the rate limit.
     overlaps_lost_order = any(may_overlap_stops(instrument, order) for order in instrument.orders_with_lost_close)
     overlaps_stop = may_overlap_stops(instrument, close.order)
     if overlaps_lost_order or (overlaps_stop and close.order.undelivered_tries < MAX_TRIES_WITH_FRESH_READS):
@@ -190,10 +195,12 @@ def _plan_close(close: DueClose, now: int) -> PlannedOrder:
 def _resting_limit_calls(
     instrument: TradedInstrument, protective_orders: list[ProtectiveOrder], close: DueClose | None, now: int
 ) -> Iterator[VenueCall]:
-    """Rest limit exits while nothing else needs the position, and take them down when something does."""
-    # A stop needs the position. In a one-sided market, an entry that is due cannot be open beside a limit exit either.
+    """Yield the calls that place limit exits at the venue, or cancel them while another order needs the position."""
+    # A limit exit reserves its quantity, which a stop or a triggered take-profit needs. A one-sided market takes no buy
+    # and sell at once, so there the exit must also make room for an entry.
     must_make_room = any(order.role == "stop" or order.is_triggered for order, _, _ in protective_orders)
     if instrument.market.is_one_sided:
+        # Every entry counts, except a stop entry that is not at the venue and still waits for its trigger price.
         must_make_room |= any(
             not order.request.is_stop_entry or order.level_reached_at != 0 or instrument.placements_of(order)
             for order in instrument.orders.values()
@@ -299,7 +306,8 @@ def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, in_flight:
         are_all_lost = all(placement.is_possibly_lost_close or placement.is_possibly_lost_stop for placement in working)
         return tries_in_flight < MAX_LOST_CLOSES and are_all_lost and instrument.may_repeat_stop
 
-    # Otherwise it may go wherever it could rest beside the lost orders.
+    # The orders in flight are those of others. All must seem lost, and none may be one that the stop has to make room
+    # for, since both could then trade.
     return all(
         placement.is_possibly_lost_close and not must_cancel_for(instrument, placement.order, stop)
         for placement in in_flight

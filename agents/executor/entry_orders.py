@@ -68,7 +68,8 @@ def plan_or_end_entry(
     auction = request.auction if state.now < request.place_from else None
     unit_notional = worst_unit_notional(market, request, price, AUCTION_PRICE_MARGIN if auction else PRICE_MARGIN)
 
-    # The entry is cut to what the cash allows, and its `max_notional` beside the position and the open entries.
+    # The entry is cut to what the cash pays for. Together with the position and the other open entries, it must also
+    # stay within the request's `max_notional`.
     placements = instrument.working_placements.values()
     open_entry_quantity = total(placement.remaining for placement in placements if placement.order.role == "entry")
     existing_quantity = abs(instrument.position) + open_entry_quantity
@@ -89,10 +90,13 @@ def plan_or_end_entry(
         if not any(order.level_reached_at != 0 or order.is_triggered for order, _, _ in protective_orders):
             log.end_order(state, entry, OrderCanceled, OPPOSED)
         return None
+
+    # An entry whose stop or take-profit the price has reached already would be closed at once.
     if has_reached_protective_level(instrument, entry, price, state.now):
         log.end_order(state, entry, OrderCanceled, PASSED)
         return None
 
+    # An add that the limits have cut below the venue's minimum has simply run out of room.
     is_cut_add = existing_quantity != ZERO and quantity < entry.remaining
     if quantity <= ZERO or (is_cut_add and is_below_minimum(market, quantity, unit_notional)):
         log.end_order(state, entry, OrderCanceled, NO_ROOM)
@@ -144,15 +148,17 @@ def _is_blocked_by_stop(instrument: TradedInstrument, entry: RequestedOrder) -> 
 def _lift_stops_or_end_add(
     state: ExecutorState, instrument: TradedInstrument, add: RequestedOrder, price: Decimal
 ) -> None:
-    """Have the stops leave a one-sided market for a few seconds so that an add can be sent, or else end the add.
+    """Have a position's stops canceled for a few seconds so that an add can be sent, or else end the add.
 
-    The position is unprotected meanwhile, so they leave only once, and only for an add that can fill at once.
+    This is for a venue that takes no buy and sell at once. The position is unprotected meanwhile, so the stops are
+    lifted only once, and only for an add that can fill at once.
     """
     request = add.request
     would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
+    has_lift_expired = 0 < add.stops_lifted_until <= state.now  # 0 means that they have not been lifted yet
     if would_rest or request.post_only:
         log.end_order(state, add, OrderCanceled, DECLINED + BESIDE_STOP)
-    elif 0 < add.stops_lifted_until <= state.now:
+    elif has_lift_expired:
         log.end_order(state, add, OrderCanceled, STOP_STAYED)
     elif instrument.is_safe_to_close and not _are_any_stops_lifted(state.instruments.values(), state.now):
         add.stops_lifted_until = state.now + STOP_LIFT_NS
@@ -218,10 +224,10 @@ def _max_cost(market: Market, request: OrderRequested) -> Decimal:
 def _spendable_cash(
     state: ExecutorState, instrument: TradedInstrument, quantity: Decimal, unit_notional: Decimal
 ) -> Decimal:
-    """Return what a purchase on spot may cost before its fee, so that the last one of a fully invested book fits.
+    """Return the cash to which a spot purchase of `quantity` is cut, before its fee; `UNLIMITED` for no cut.
 
-    It is infinite if the balance is unknown, is far too low, or pays for no new position. The venue then decides,
-    and its rejection raises an alert.
+    Spreads and fees leave the account a little less than the book expects, so the last purchase of a fully invested
+    book would be rejected. A large gap is not hidden by a cut: the venue then rejects the order, which raises an alert.
     """
     market = instrument.market
     if market.kind != "spot" or state.expected_balance is None:
@@ -236,6 +242,7 @@ def _spendable_cash(
     fee_factor = 1 + (market.taker_bps or ZERO) / 10_000
     cash = (state.expected_balance - account_size * BALANCE_TOLERANCE) / fee_factor - locked_cash
 
+    # A cut is made only if it is small, and does not leave a new position below the venue's minimum order.
     affordable_quantity = floor_to_step(cash / unit_notional, market.lot_size)
     pays_for_minimum = affordable_quantity > ZERO and not is_below_minimum(market, affordable_quantity, unit_notional)
     is_nearly_enough = quantity * unit_notional - cash <= account_size * MAX_CASH_SHORTFALL
@@ -274,8 +281,9 @@ def _with_attached_stop(instrument: TradedInstrument, planned: PlannedOrder, pri
         return planned
     will_rest = (price - limit_price) * SIGN[entry.request.side] > ZERO
 
-    # Beside the stops of partial fills, the attached stop is one too many, so there must be no other position that it
-    # could close. In a one-sided market, it leaves with its entry before those stops are placed.
+    # If the entry fills in part, the executor places a stop for that quantity, which the attached stop covers too. The
+    # surplus must not be able to close another lot or open a position. Reduce-only prevents the latter. In a one-sided
+    # market, the entry and its attached stop are canceled before any other stop is placed.
     has_other_entry = any(order.role == "entry" and order is not entry for order in instrument.orders.values())
     is_only_lot = instrument.position == ZERO and not has_other_entry
     is_harmless = instrument.is_capped_by_reduce_only or (market.is_one_sided and instrument.can_stops_only_close_book)

@@ -73,11 +73,11 @@ def on_markets(state: ExecutorState, venue_markets: Sequence[Market]) -> None:
             text = "the venue now has " + ", ".join(f"{name} {plain(getattr(new, name))}" for name in changed_filters)
             advice = "Stops and exits follow it. Run `quorum venue check BOOK.yaml`, or entries may be rejected."
             log.report_mismatch(state, VenueMismatch("market", instrument_id, text, advice, halts=False))
-        if not instrument.is_listed:  # it is listed again, and its open orders have yet to be read
-            instrument.orders_missing_from_log = None
+        if not instrument.is_listed:  # it was delisted and is back
+            instrument.orders_missing_from_log = None  # unknown until its open orders are read
         instrument.market = new
 
-        # The position is compared anew, and orders that failed under the old rules get another try.
+        # A new reconciliation starts at once, and orders that failed under the old rules get another try.
         instrument.mark_position_stale()
         state.reconcile_reads = []
         state.next_reconcile_at = 0
@@ -124,7 +124,31 @@ def trading_obstacles(instrument: TradedInstrument, now: int) -> Iterator[VenueM
 
 
 def _have_reads_failed_for_long(instrument: TradedInstrument, now: int) -> bool:
-    return 0 < instrument.reads_failing_since < now - RECONCILE_NS
+    """Return whether the venue has been failing reads about an instrument for over a minute."""
+    return instrument.reads_failing_since != 0 and instrument.reads_failing_since < now - RECONCILE_NS
+
+
+def _must_write_off_wait(state: ExecutorState, instrument: TradedInstrument, instrument_id: str) -> bool:
+    """Return whether a write-off has to wait, because the position may still change and the venue will say how."""
+    may_still_change = instrument.working_placements or not instrument.is_up_to_date
+    was_ever_reconciled = instrument.first_agreed_at != 0  # the executor places nothing before that
+    if not may_still_change or not was_ever_reconciled:
+        return False
+
+    is_unreachable = not instrument.is_listed or _have_reads_failed_for_long(instrument, state.now)
+    if is_unreachable:
+        return False
+
+    # Waiting is also useless if the venue does not say what became of the orders, unless it still lists one as open.
+    is_outcome_unknown = any(
+        mismatch.instrument == instrument_id and mismatch.kind in ("order", "trades")
+        for mismatch in state.confirmed_mismatches
+    )
+    is_still_open = any(
+        placement.status == "canceling" and placement.absent_from_open_orders_since == 0
+        for placement in instrument.working_placements.values()
+    )
+    return is_still_open or not is_outcome_unknown
 
 
 def write_off_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None:
@@ -132,23 +156,11 @@ def write_off_when_ready(state: ExecutorState, instrument: TradedInstrument) -> 
 
     This waits until its orders are canceled and their fills are booked, unless the venue makes that impossible.
     """
-    request = next(iter(instrument.pending_write_offs.values()))
-    placements = instrument.working_placements.values()
-
-    # Waiting is useless if the venue does not say what became of the orders, unless one is still listed as open.
-    is_outcome_unknown = any(
-        mismatch.instrument == request.instrument and mismatch.kind in ("order", "trades")
-        for mismatch in state.confirmed_mismatches
-    )
-    is_still_open = any(
-        placement.status == "canceling" and placement.absent_from_open_orders_since == 0 for placement in placements
-    )
-    is_unreachable = not instrument.is_listed or _have_reads_failed_for_long(instrument, state.now)
-    is_waiting_useless = is_unreachable or (is_outcome_unknown and not is_still_open)
-    may_still_change = instrument.working_placements or not instrument.is_up_to_date
-    if may_still_change and instrument.first_agreed_at != 0 and not is_waiting_useless:
+    request = next(iter(instrument.pending_write_offs.values()))  # the oldest
+    if _must_write_off_wait(state, instrument, request.instrument):
         return
 
+    placements = instrument.working_placements.values()
     unpriced_quantity = total(map(instrument.filled_without_trades, placements))
     if unpriced_quantity != ZERO:
         text = f"the book's orders have traded {plain(unpriced_quantity)} whose prices the venue does not list"
@@ -168,5 +180,7 @@ def write_off_when_ready(state: ExecutorState, instrument: TradedInstrument) -> 
     )
     for order in list(instrument.orders.values()):
         log.end_order(state, order, OrderCanceled, "written off")
+
+    # The venue's open orders count as unread again, and a reconciliation is due at once.
     instrument.orders_missing_from_log = None
     state.next_reconcile_at = 0

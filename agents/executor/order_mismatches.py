@@ -21,17 +21,17 @@ from quorum.schemas.venue import OrderReport, Placement
 
 MAX_UNDELIVERED_TRIES = 5
 """After this many undelivered placements in a row, a stop or an exit raises an alert."""
-KEEP_STOP = (
+KEEP_STOP_ADVICE = (
     "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
     " other cluster runs this book, and restore `orders` (docs/runbook.md#lost-topic). Or close the position while its"
     " market is open: run `quorum control kill BOOK`, only then cancel the stop at the venue, and close there what"
     " remains."
 )
-CANCEL_IT = (
+CANCEL_ORDER_ADVICE = (
     "The log was restored from a backup, or a copy of this book runs elsewhere. End any copy, then cancel the order at"
     " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill BOOK`."
 )
-LOST_FILLS = (
+LOST_FILLS_ADVICE = (
     "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
     " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
     " lacks. Run `quorum control kill BOOK`, then cancel the book's orders at the venue and at once close there what"
@@ -40,8 +40,11 @@ LOST_FILLS = (
 
 
 def reconcile_altered_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield a difference for each stop that was changed at the venue. Cancel one that is found twice."""
-    # Venues shrink reduce-only orders to the position, so a smaller stop counts only if it leaves some of that bare.
+    """Yield a mismatch for each stop whose quantity or trigger price was changed at the venue.
+
+    If the previous reconciliation saw the same change, the stop is also canceled, so that a correct one replaces it.
+    """
+    # Venues shrink reduce-only orders to the position, so a smaller stop counts only if it covers less than that.
     placements = instrument.working_placements.values()
     stops = [placement for placement in placements if placement.order.role == "stop" and placement.is_open_and_booked]
     resting = total(stop.altered_report.quantity if stop.altered_report else stop.remaining for stop in stops)
@@ -63,7 +66,9 @@ def reconcile_altered_stops(state: ExecutorState, instrument: TradedInstrument) 
         # The stop is canceled only if it can be placed again.
         is_blocked = instrument.blocking_owner_order is not None or state.log_outage_since != 0
         can_be_replaced = instrument.is_safe_to_close and instrument.market.status == "trading" and not is_blocked
-        if mismatch in state.rounds_by_mismatch and can_be_replaced and instrument.shortfall == ZERO:
+        was_seen_before = mismatch in state.rounds_by_mismatch
+        account_has_whole_position = instrument.shortfall == ZERO
+        if was_seen_before and can_be_replaced and account_has_whole_position:
             log.advance_placement(state, stop, "cancel")
         yield mismatch
 
@@ -72,28 +77,32 @@ def orders_not_in_log(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield differences for the book's orders that are missing from the log, above all those open at the venue."""
     if instrument.has_lost_orders:
         text = "the log has lost orders of the open position, so its stop and exits may not work"
-        yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP)
+        yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP_ADVICE)
 
     lot_size = instrument.market.lot_size
-    protectable = total(quantity for order, quantity, _ in active_protective_orders(instrument) if order.role == "stop")
+    covered_by_logged_stops = total(
+        quantity for order, quantity, _ in active_protective_orders(instrument) if order.role == "stop"
+    )
     orders_without_lot = [order for order in instrument.orders.values() if order.lot_id not in instrument.lots]
     for report in instrument.orders_missing_from_log or ():
         # A stop that was placed during an outage of the log is no difference while its entry's fill is not yet booked.
         if not instrument.is_up_to_date and any(order.matches_unlogged_id(report.id) for order in orders_without_lot):
             continue
 
-        # Canceling the order is good advice only if the stops in the log can protect all that is held.
+        # The order may be a stop, so canceling it is good advice only if the stops in the log cover the position. They
+        # must cover the account's holding too, which includes what an entry that the log has lost may have opened.
         closable_in_account = instrument.account_holding if report.side == "sell" else -instrument.account_holding
-        if instrument.closable_quantity(report.side) - protectable >= lot_size:
-            advice = KEEP_STOP
-        elif closable_in_account - protectable >= lot_size:  # what a lost entry has opened passes for the owner's
-            advice = LOST_FILLS
+        if instrument.closable_quantity(report.side) - covered_by_logged_stops >= lot_size:
+            advice = KEEP_STOP_ADVICE
+        elif closable_in_account - covered_by_logged_stops >= lot_size:
+            advice = LOST_FILLS_ADVICE
         else:
-            advice = CANCEL_IT
+            advice = CANCEL_ORDER_ADVICE
         yield _describe_not_in_log(report, advice)
 
 
 def _describe_not_in_log(report: OrderReport, advice: str) -> VenueMismatch:
+    """Return the mismatch for an open order of the book that the log lacks. Equal arguments give an equal one."""
     text = f"the open order {report.venue_order} ({report.side} {report.quantity}) is the book's, but not in its log"
     return VenueMismatch("order", report.instrument, text, advice)
 
@@ -106,17 +115,19 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     reports = instrument.orders_missing_from_log
     if not reports or instrument.market.status != "trading" or instrument.blocking_owner_order:
         return
-    if state.is_stopping or not (instrument.is_up_to_date or instrument.is_capped_by_reduce_only):
+    can_close_safely = instrument.is_up_to_date or instrument.is_capped_by_reduce_only
+    if state.is_stopping or not can_close_safely:
         return
 
     protective_orders = active_protective_orders(instrument)
     is_killed = any(protective.order.request.observed_at <= state.killed_at for protective in protective_orders)
     is_market_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
 
-    # Two reconciliations must have found that the logged stops could replace all such orders.
+    # Each such order must close the position, and two reconciliations in a row must have advised canceling it. They do
+    # so only if the stops in the log cover all that is held.
     are_all_replaceable = all(
         instrument.closable_quantity(report.side) > ZERO
-        and _describe_not_in_log(report, CANCEL_IT) in state.confirmed_mismatches
+        and _describe_not_in_log(report, CANCEL_ORDER_ADVICE) in state.confirmed_mismatches
         for report in reports
     )
     if is_killed and is_market_open and are_all_replaceable:
@@ -144,7 +155,7 @@ def record_cancel_for_kill(state: ExecutorState, cancel: Cancel) -> None:
     report = next(report for report in reports if report.venue_order == cancel.venue_order)
 
     # The cancel is repeated only if two more reconciliations still find the order.
-    del state.rounds_by_mismatch[_describe_not_in_log(report, CANCEL_IT)]
+    del state.rounds_by_mismatch[_describe_not_in_log(report, CANCEL_ORDER_ADVICE)]
     instrument.next_orders_read_at = 0
     state.next_reconcile_at = min(state.next_reconcile_at, state.now + FAST_POLL_NS)
 
@@ -169,6 +180,7 @@ def stuck_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterator
     for client_id, placement in instrument.working_placements.items():
         are_trades_overdue = placement.changed_at < visible_before and not is_brief_outage
         is_unconfirmed = placement.status in ("sent", "canceling")
+        # A read-only run is a one-off check of the account, which cannot wait for the trades to be listed.
         if instrument.filled_without_trades(placement) > ZERO and (are_trades_overdue or state.is_read_only):
             text = (
                 f"order {client_id} has filled {plain(placement.reported_filled)},"
@@ -184,9 +196,13 @@ def stuck_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterator
             advice = "Cancel it at the venue, and check that the position has a stop."
             yield VenueMismatch("order", instrument_id, text, advice)
 
-    # The remaining cases matter only because they leave a position at risk.
-    if instrument.position == ZERO:
-        return
+    if instrument.position != ZERO:
+        yield from _failing_closing_orders(instrument)
+
+
+def _failing_closing_orders(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+    """Yield a mismatch for each stop, take-profit or exit whose trouble leaves an open position at risk."""
+    instrument_id = instrument.market.instrument
     for order in instrument.orders.values():
         is_vital = order.is_triggered or order.role in ("stop", "exit")
         if order.deferred_cancel_reason:

@@ -94,6 +94,7 @@ class RequestedOrder(Struct, eq=False):
 
         Each executor has a prefix of its own. `sender` is its start time, or 0 for the executor that placed the entry.
         """
+        # The first section is the same for all executors, so that each can tell which stop order an id belongs to.
         order_hash = derived_id(self.request.id, "unlogged", 0)
         sender_hash = derived_id(self.request.id, "unlogged", sender)
         return order_hash[:_SENDER_INDEX] + sender_hash[_SENDER_INDEX:_NUMBER_INDEX]

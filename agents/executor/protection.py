@@ -57,12 +57,12 @@ def keep_last_stops(instrument: TradedInstrument) -> None:
 def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Mark the entries from before a pause or a kill for canceling. Carry out a kill if the desk sends no exits."""
     orders = instrument.orders.values()
-    halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
+    halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))  # the later of the two
     for order in orders:
         if order.role == "entry" and order.request.observed_at <= halted_at:
             order.cancel_reason = order.cancel_reason or reason
 
-    # The desk gets some time to close the positions with exits of its own.
+    # After a kill, the desk gets some time to send exits. One that waits for the closing auction is too slow to count.
     has_exit = any(order.is_market_exit and order.request.auction != "close" for order in orders)
     if state.now < state.killed_at + POLL_NS or has_exit:
         return
@@ -75,8 +75,10 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
         if order.request.observed_at <= state.killed_at and not is_lot_closing:
             instrument.mark_triggered(order)
 
-    is_open = instrument.position != ZERO or instrument.working_placements or instrument.orders_missing_from_log
-    if instrument.first_agreed_at != 0 and instrument.is_up_to_date and not is_open:
+    # Stops and take-profits are canceled only once the instrument is known to be flat, with no order at the venue.
+    has_exposure = instrument.position != ZERO or instrument.working_placements or instrument.orders_missing_from_log
+    was_ever_reconciled = instrument.first_agreed_at != 0
+    if was_ever_reconciled and instrument.is_up_to_date and not has_exposure:
         _cancel_leftovers_of_kill(instrument, state.killed_at)
 
 
@@ -163,20 +165,22 @@ def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, prote
     That is so if its price has passed and it has not filled, or if a stop cannot be placed at all.
     """
     order = protective.order
-    if order.is_triggered and order.role != "stop":
+    if order.is_triggered and order.role != "stop":  # only a stop's price is still watched after it has triggered
         return
 
-    # A stop that keeps failing closes its position. But if the account may hold too little, the stop is too large, and
-    # a smaller one follows.
+    # A stop that the venue keeps rejecting closes its position, which would otherwise stay unprotected. But while a
+    # reconciliation suspects that the account holds less than the book, the stop may only be too large, so it waits.
     keeps_failing = order.role == "stop" and not order.is_triggered and order.failures >= MAX_FAILURES
     must_trigger = keeps_failing and not _has_unconfirmed_position_mismatch(state, instrument.market.instrument)
     if must_trigger:
         _report_forced_close(state, instrument, protective)
 
+    # Only a fresh quote shows that the price is past the trigger.
     instrument.watch_level(order, protective.trigger_price, state.now)
     is_past_trigger = order.level_reached_at != 0 and instrument.fresh_price(order.request.side, state.now) is not None
     if order.is_triggered:
-        # Its market order may be waiting so that the stop can rest again. Past the trigger, that wait is cut short.
+        # A market order that did not arrive is delayed, so that a stop order can protect the position meanwhile. Past
+        # the trigger no stop order can be placed, so the delay is cut short.
         if is_past_trigger and order.undelivered_tries > 0:
             order.retry_at = min(order.retry_at, state.now + FAST_POLL_NS)
         return
@@ -211,7 +215,11 @@ def _report_forced_close(state: ExecutorState, instrument: TradedInstrument, sto
 def _resolve_small_lots(
     state: ExecutorState, instrument: TradedInstrument, protective_orders: list[ProtectiveOrder]
 ) -> None:
-    """Deal with triggered stops and take-profits whose lots are each below the venue's minimum order."""
+    """End the deadlock of a triggered stop or take-profit whose lot is below the venue's minimum order.
+
+    If the lots are large enough together, the desk gets to close them with one exit. Otherwise the position is written
+    off if it counts as dust, and else the operator is alerted.
+    """
     triggered = [protective.order for protective in protective_orders if protective.order.is_triggered]
     if not triggered or not instrument.is_up_to_date or _has_closing_order(instrument):
         return
@@ -254,11 +262,13 @@ def _update_unsent_exit(state: ExecutorState, instrument: TradedInstrument, orde
             log.accept_order(state, order)
         return
 
-    # The exit can trade nothing more. If the position itself is dust, it is written off.
-    has_begun = order.is_market_exit or order.filled != ZERO
+    # The exit can trade nothing more, and ends. If the whole position is dust (too small to trade), that is written off
+    # first, provided that this exit has reduced it or is meant to close it.
+    is_market_or_partly_filled = order.is_market_exit or order.filled != ZERO
     closes_all = order.remaining >= closable and not instrument.working_placements
-    if is_dust(instrument, closable) and (has_begun or closes_all):
-        if not has_begun and order.level_reached_at == 0:  # a limit exit for all of it waits for its price
+    if is_dust(instrument, closable) and (is_market_or_partly_filled or closes_all):
+        awaits_limit_price = not is_market_or_partly_filled and order.level_reached_at == 0
+        if awaits_limit_price:  # nothing is written off before the exit would have traded
             log.accept_order(state, order)
             return
         if any(placement.order.role != "entry" for placement in instrument.working_placements.values()):
@@ -280,7 +290,10 @@ def _write_off_dust(
     """Book a position that is too small to sell as lost, at a price of 0, and alert if it is worth a notable amount."""
     market = instrument.market
     worth = to_cent(quantity * instrument.last_price)
-    if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
+
+    # Dust is routine if it is near the venue's minimum order, or tiny beside the account's largest order.
+    max_routine_worth = max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST)
+    if worth > max_routine_worth:
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
         log.report_mismatch(state, VenueMismatch("market", market.instrument, text, advice, halts=False))

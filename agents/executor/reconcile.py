@@ -25,7 +25,7 @@ from quorum.agents.executor.constants import (
 )
 from quorum.agents.executor.instrument import TradedInstrument, backed_quantity
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
-from quorum.agents.executor.order_mismatches import LOST_FILLS
+from quorum.agents.executor.order_mismatches import LOST_FILLS_ADVICE
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import UNLIMITED, ZERO, plain, total
 from quorum.schemas.base import NS_PER_DAY, derived_id
@@ -339,7 +339,7 @@ def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueM
     # Open orders of the book's prove that it has traded here before, so its log must have lost records.
     if instrument.orders_missing_from_log:
         subject = "the executor's log"
-        advice = LOST_FILLS
+        advice = LOST_FILLS_ADVICE
     else:
         subject = "the book"
         advice = (

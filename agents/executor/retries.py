@@ -57,44 +57,49 @@ def _retry_rejected_close(
     order = placement.order
     instrument.mark_position_stale()  # the position may be smaller than it seems
 
-    is_newly_locked = state.now < instrument.unexplained_lock_since + POLL_NS
+    # An order that the venue does not show yet may have closed the position, or reserved its coins or shares.
+    are_coins_newly_locked = state.now < instrument.unexplained_lock_since + POLL_NS
     has_lost_stop = any(other.is_possibly_lost_stop for other in instrument.working_placements.values())
+    may_be_reserved = rejection.kind == "funds" and (are_coins_newly_locked or has_lost_stop)
+
     if instrument.market.status == "suspended" or instrument.blocking_owner_order:
-        # That is no fault of the order, so it is never given up for it.
-        _delay_retry(placement, state.now + RECONCILE_NS)
-    elif instrument.orders_with_lost_close or (rejection.kind == "funds" and (is_newly_locked or has_lost_stop)):
-        # An order that does not show yet may have closed or locked the position.
-        _delay_retry(placement, state.now + FAST_POLL_NS)
+        _delay_retry(placement, state.now + RECONCILE_NS)  # no fault of the order, so it counts as no failure
+    elif instrument.orders_with_lost_close or may_be_reserved:
+        _delay_retry(placement, state.now + FAST_POLL_NS)  # gives that other order time to show
     elif placement.oco_partner_id:
         order.failures += 1  # either half may be at fault: the stop is tried alone, at once
     elif rejection.kind == "would_trigger" and not order.is_triggered and state.log_outage_since == 0:
-        instrument.mark_triggered(order)  # the price is past the trigger already
+        instrument.mark_triggered(order)  # the price is past the trigger already, so it closes at the market
     else:
         count_failure(state, placement)
 
 
 def _on_busy_venue(state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement) -> None:
-    """Handle a busy venue's rejection of an order: decide whether a closing order lets the stop return meanwhile."""
+    """Handle a busy venue's rejection of an order: decide whether the position's stop is put back before the next try.
+
+    A closing order needs the stop canceled. Normally the stop is placed again between two tries. But if the venue
+    throttles the stop too, placing and canceling it could use up the rate limit for ever, so the closing order is
+    retried without it for a while.
+    """
     order = placement.order
     if order.undelivered_tries == MAX_FAILURES:  # check once whether the venue has suspended the market
         state.recheck_markets(POLL_NS)
 
     if state.now < state.shared_rate_limit_until:  # reads meet a rate limit too
-        max_tries = URGENT_TRIES
-        precedence_ns = 2 * POLL_NS
+        max_tries_without_stop = URGENT_TRIES
+        throttle_memory_ns = 2 * POLL_NS
     else:
-        max_tries = INSISTENT_TRIES
-        precedence_ns = POLL_NS
+        max_tries_without_stop = INSISTENT_TRIES
+        throttle_memory_ns = POLL_NS
 
-    # If the venue throttles the returning stop too, the closing order keeps precedence for a while. Otherwise, placing
-    # and canceling the stop could use up a rate limit for ever.
-    keeps_precedence = False
+    is_stop_throttled = False
     for stop in instrument.orders.values():
-        this_rejection = 1 if stop is order else 0  # a triggered stop's count includes its market order
-        if stop.role == "stop" and state.times_throttled(Place, stop.request.id) > this_rejection:
-            keeps_precedence |= state.now < state.backoffs[Place, stop.request.id].until + precedence_ns
+        # If `order` is a triggered stop, the rejection of its market order is in the stop's count, and proves nothing.
+        ignored_rejections = 1 if stop is order else 0
+        if stop.role == "stop" and state.times_throttled(Place, stop.request.id) > ignored_rejections:
+            is_stop_throttled |= state.now < state.backoffs[Place, stop.request.id].until + throttle_memory_ns
 
-    if order.undelivered_tries > max_tries or not keeps_precedence:
+    if order.undelivered_tries > max_tries_without_stop or not is_stop_throttled:
         let_stop_return(instrument, placement, state.now + min(order.undelivered_tries * NS_PER_S, POLL_NS))
 
 
@@ -129,11 +134,13 @@ def schedule_retry_after_end(
         instrument.require_share_count()
         instrument.has_outside_activity |= order.role == "stop" and report.status == "canceled"
 
-        # These three are no failures: a limit was missed, a lost exit may have closed the position, or an earlier
-        # executor has canceled the stop to make room for one that was just found.
+        # It is no failure if an immediate-or-cancel order has found no taker at its limit.
         has_missed_its_price = order.is_limit_exit and placement.is_immediate
+        # Nor if the venue has dropped a stop because an exit that seems lost has in fact closed the position.
         may_be_flat = order.role == "stop" and bool(instrument.orders_with_lost_close)
+        # Nor if an earlier executor has canceled the stop for a new one, which was just discovered at the venue.
         may_be_replaced = state.now < instrument.stop_adopted_at + POLL_NS
+
         if has_missed_its_price or may_be_flat:
             _delay_retry(placement, state.now + FAST_POLL_NS)
         elif is_young and not may_be_replaced:
@@ -143,10 +150,15 @@ def schedule_retry_after_end(
 
 
 def let_stop_return(instrument: TradedInstrument, placement: TrackedPlacement, until: int) -> None:
-    """Put off a closing order that fails to arrive until `until`, so that the stop which made room for it returns."""
+    """Delay a closing order's next try until `until`, so that the stop that was canceled for it is placed again.
+
+    Nothing is delayed where the stop would gain nothing by it.
+    """
     order = placement.order
     is_closing = placement.is_immediate_close or (placement.is_in_auction and order.role == "exit")
+    # With reduce-only, an exit that keeps failing is sent beside the stop, so the two need not take turns.
     may_overlap_stop = order.role == "exit" and instrument.is_capped_by_reduce_only
+    # A stop cannot be placed at a venue without stop orders, or once the price is past its trigger.
     can_stop_rest = instrument.market.has_stops and (order.role != "stop" or order.may_rest)
     if is_closing and not may_overlap_stop and can_stop_rest:
         order.retry_at = until
@@ -157,10 +169,12 @@ def count_failure(state: ExecutorState, placement: TrackedPlacement) -> None:
     order = placement.order
     is_log_down = state.log_outage_since != 0
 
-    # A triggered stop's failure to rest does not count, since `failures` is then about its market order. During an
-    # outage of the log no market order can take over, so every failure counts, and the first retries come fast.
+    # A triggered stop counts only the failures of its market order, not those of the stop order that it falls back on.
+    # While the log is down, the executor places nothing but stop orders, so then these count too.
     if is_log_down or not placement.is_fallback_stop:
         order.failures += 1
+
+    # For the same reason a stop is the only protection during such an outage, so its first retries come fast.
     wait_s = 1 if is_log_down and order.failures < URGENT_TRIES else max(order.failures, 1)
     _delay_retry(placement, state.now + min(wait_s * NS_PER_S, POLL_NS))
 

@@ -20,13 +20,15 @@ from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, ONE, ZERO, plain, quantize
 from quorum.ledger.order_states import SIGN
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import EXTERNAL, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import FundingReport, TradeReport
 
 MIN_ANNOUNCED_READ_GAP_NS = NS_PER_S // 4
 """The reads of trades that the venue's announcements cause are at least this far apart."""
+EVENT_ID_MEMORY_NS = 120 * NS_PER_MIN
+"""Booked ids are kept for two hours, because MetaTrader's old trades seem an hour younger when summer time ends."""
 
 
 def on_trade_announced(instrument: TradedInstrument) -> None:
@@ -41,14 +43,19 @@ def on_trade_announced(instrument: TradedInstrument) -> None:
 
 
 def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
-    """Book the venue's new trades that match an order, and hold the others until their orders are identified."""
+    """Handle the venue's list of an instrument's trades: book the new ones, and schedule the next read.
+
+    A trade that matches no order stays in `unbooked_trades` until it is clear whose it is.
+    """
     _queue_new_trades(state, instrument, trades)
 
-    # If the venue has announced a trade and the list has none to book, an entry's fill may not be listed yet.
+    # The list may lag behind the venue's stream. If an announced trade is not in it, an entry may have filled, and
+    # would need its stop.
     lacks_announced_trade = instrument.has_announced_trade and not instrument.unbooked_trades
     may_lack_entry_fill = lacks_announced_trade and any(
         placement.order.role == "entry" for placement in instrument.working_placements.values()
     )
+
     instrument.trades_read_at = state.now
     instrument.trades_answer_number = state.answer_number
     instrument.has_announced_trade = False
@@ -63,14 +70,15 @@ def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequen
     else:
         instrument.next_trades_read_at = state.now + (NS_PER_S if may_lack_entry_fill else POLL_NS)
 
-    # Once nothing is pending, later reads start from here, and only the ids of orders that the log lacks are kept.
+    # Once everything is booked, later reads need not go back before this one. The client ids that were looked up to
+    # identify trades can go too, except those of open orders that the log lacks.
     if instrument.is_up_to_date:
         instrument.trades_booked_until = max(instrument.trades_booked_until, state.command_sent_at)
         reports = instrument.orders_missing_from_log or ()
         instrument.client_id_by_venue_id = {report.venue_order: report.id for report in reports}
     forget_old_event_ids(instrument)
 
-    # With every trade booked, a placement that the venue does not know counts as lost.
+    # A placement that the venue does not know might still have traded. With every trade booked, it counts as lost.
     if not instrument.unbooked_trades:
         for placement in list(instrument.working_placements.values()):
             log.advance_placement(state, placement, "trades_read")
@@ -78,7 +86,9 @@ def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequen
 
 def on_incomplete_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Book what is safe from a trade list that was only partly understood, and have the position checked."""
-    if trades:  # a stop may be waiting for the holdings, so the reconciliation does not try this list again
+    # The running reconciliation goes on to the account's holdings instead of repeating this read, because a stop
+    # may be waiting for them.
+    if trades:
         state.skipped_instruments.add(instrument.market.instrument)
 
     for trade in trades:
@@ -132,6 +142,7 @@ def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Seq
         event_id = _event_id(state.book, instrument, "funding", payment.id)
         is_new = event_id not in instrument.booked_at_by_event_id and payment.at > instrument.first_agreed_at
         if is_new and since <= payment.at < until:
+            # The book gets the fraction of the account's position that was its own at the time of the payment.
             newest_first = reversed(instrument.funding_fractions)
             fraction = next((change.fraction for change in newest_first if change.starts_at <= payment.at), ONE)
             amount = payment.amount if fraction == ONE else quantize(payment.amount * fraction, COST_STEP)
@@ -139,7 +150,7 @@ def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Seq
                 log.write_event(state, FundingPaid, event_id, payment.instrument, payment.at, amount=plain(amount))
     instrument.funding_booked_until = max(instrument.funding_booked_until, min(state.command_sent_at, until))
 
-    # Of the fractions from before `since`, only the last can still apply to a payment.
+    # Older payments are never booked, so of the fractions from before `since` only the last is still needed.
     old_count = sum(change.starts_at < since for change in instrument.funding_fractions)
     del instrument.funding_fractions[: max(old_count - 1, 0)]
 
@@ -330,11 +341,11 @@ def forget_old_event_ids(instrument: TradedInstrument) -> None:
     if instrument.market.kind == "perpetual":
         booked_until = min(booked_until, instrument.funding_booked_until)
 
-    # The margin is two hours, because MetaTrader's old trades seem an hour younger when summer time ends.
-    keep_after = booked_until - 24 * READ_OVERLAP_NS
+    keep_after = booked_until - EVENT_ID_MEMORY_NS
     booked = instrument.booked_at_by_event_id.items()
     instrument.booked_at_by_event_id = {event_id: at for event_id, at in booked if at > keep_after}
 
 
 def _event_id(book: str, instrument: TradedInstrument, kind: str, venue_id: str) -> str:
+    """Return the id of the event that books a trade, a fee or a payment. It is the same each time that is listed."""
     return f"{book}/{instrument.market.instrument}/{kind}/{venue_id}"

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor import apply
-from quorum.agents.executor.order_mismatches import KEEP_STOP
+from quorum.agents.executor.order_mismatches import KEEP_STOP_ADVICE
 from quorum.connectors.venues.credentials import Credentials, signing_secret
 from quorum.schemas.base import Event
 from quorum.schemas.codec import UPCASTERS, encode
@@ -128,7 +128,7 @@ def test_a_new_secret_together_with_lost_orders_halts_and_keeps_the_stop(monkeyp
     case.orders.clear()
     restart(case).run(90)
     assert is_untouched(case)
-    assert {each.advice for each in case.written(DifferenceFound) if each.halts} == {KEEP_STOP}
+    assert {each.advice for each in case.written(DifferenceFound) if each.halts} == {KEEP_STOP_ADVICE}
 
 
 def test_a_false_signature_is_exposed_by_a_later_true_one_and_stays_so(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from quorum.agents.executor.messages import Kill
-from quorum.agents.executor.order_mismatches import LOST_FILLS
+from quorum.agents.executor.order_mismatches import LOST_FILLS_ADVICE
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound
@@ -93,7 +93,7 @@ def test_the_stop_of_a_forgotten_position_is_to_be_left_and_no_old_order_returns
     stops = case.stops()
     forget(case, len(case.orders), kept)
     found = [each for each in case.written(DifferenceFound) if each.halts and not each.text.startswith("trade")]
-    assert {each.advice for each in found} == {LOST_FILLS}
+    assert {each.advice for each in found} == {LOST_FILLS_ADVICE}
     assert [decode(encode(each)) for each in found] == found
     assert case.stops() == stops != []
     case.engine.cancel(*case.engine.open_orders())

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor import apply
-from quorum.agents.executor.order_mismatches import KEEP_STOP
+from quorum.agents.executor.order_mismatches import KEEP_STOP_ADVICE
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
@@ -54,7 +54,7 @@ def advice(case: Case) -> set[str]:
 @every_kind
 def test_nobody_is_told_to_cancel_the_only_stop(kind: str) -> None:
     case = lose(uncopied(Case(kind).long()))
-    assert {each.advice for each in case.written(DifferenceFound)} == advice(case) == {KEEP_STOP}
+    assert {each.advice for each in case.written(DifferenceFound)} == advice(case) == {KEEP_STOP_ADVICE}
     assert case.stops() == [(2, 90)]
 
 
@@ -69,7 +69,7 @@ def test_the_difference_outlasts_the_stop(kind: str, is_moved: bool) -> None:
     case.engine.cancel(*case.engine.open_orders())
     case.run(90)
     case.order("second")
-    assert advice(case) == {KEEP_STOP}
+    assert advice(case) == {KEEP_STOP_ADVICE}
     assert case.last("second").startswith("OrderRejected book and venue differ")
 
 

@@ -93,7 +93,7 @@ class EventLog(BookLog):
         """Return the unique id of this deployment. Command signatures include it, so they are valid nowhere else."""
 
     def why_failed(self, service: str, error: BaseException) -> str:
-        """Return why a service of a worker has ended, or an empty string if it has crashed."""
+        """Return the message for an expected error that has ended a service; empty for any other, which is a bug."""
         return why_failed(service, error)
 
     def hazards(self) -> list[str]:

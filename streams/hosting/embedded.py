@@ -131,8 +131,10 @@ def take_waiting_changes(event_log: EmbeddedLog) -> None:
 
 
 def capped_by_file(book: Book, file: Book) -> Book:
-    """Return the book with account limits no higher than the file's, because no command may raise an executor's."""
-    # A user who believes the file would think that no real money is at stake.
+    """Return the book with account limits no higher than the file's, because no command may raise an executor's.
+
+    Raises QuorumError if the book trades real money while its file says `testnet`, which would mislead the user.
+    """
     says_testnet = any(account.testnet for account in file.accounts.values())
     trades_real_money = any(not account.testnet for account in book.accounts.values())
     if says_testnet and trades_real_money:

@@ -38,7 +38,8 @@ def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) ->
 def _start_from_journal(event_log: EventLog, file: Book) -> Start:
     """Return a start with the settings in force, as replayed from the book's journal. Raises BookError if that fails.
 
-    The file changes none of them: without the topic `books`, its edits cannot be told from values since replaced.
+    The book's `file` changes none of them. Without the topic `books`, a value that the user has just edited cannot be
+    told from an old one that a command has since replaced.
     """
     runner = restore_runner(event_log, file.name)
     if runner.failure or not runner.seq:
@@ -51,5 +52,5 @@ def _start_from_journal(event_log: EventLog, file: Book) -> Start:
 
     desk = runner.running.desk
     if desk is None:  # its first settings were refused, so the file starts it
-        return Start(file, file)
-    return Start(desk.book, file, desk.book, is_recovered=True)
+        return Start(book=file, file=file)
+    return Start(book=desk.book, file=file, running=desk.book, is_recovered=True)

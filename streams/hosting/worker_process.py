@@ -55,7 +55,8 @@ def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
 
     Many books get one more. On two cores, the sequencer would otherwise wait for the executor's threads.
     """
-    # Each group of roles can use a process, and so can the gateway. The desks repeat for every `BOOKS_PER_DESK` books.
+    # Each group of roles can use a process, and so can the gateway. The groups whose work grows with the number of
+    # books can use another for every further `BOOKS_PER_DESK` books.
     further_desks = max(books - 1, 0) // BOOKS_PER_DESK
     usable_processes = len(_role_groups(roles)) + further_desks * len(_repeatable_groups(roles))
     if "gateway" in roles:
@@ -204,6 +205,7 @@ class Worker:
         return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
 
     def _make_desk(self) -> DeskService:
+        """Return a new desk service, and keep it for the readiness checks."""
         self._desk = DeskService(self._kafka, self._name, clock=self._clock)
         return self._desk
 
@@ -235,6 +237,7 @@ class Worker:
         return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
 
     def _gateway(self, books: Sequence[Book]) -> WorkerService:
+        """Return the service that answers questions for those of `books` whose models this process can call."""
         from quorum.streams.workers.gateway.answering import books_with_callable_models
         from quorum.streams.workers.gateway.gateway import KafkaGateway
 

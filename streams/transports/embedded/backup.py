@@ -52,7 +52,8 @@ def _make_self_contained(store: SqliteStore, copy: Path) -> None:
     with closing(sqlite3.connect(copy, isolation_level=None)) as connection:
         connection.execute("PRAGMA journal_mode = OFF")
 
-        # The archived files that the copy lists go into its own folder, for which an empty location stands.
+        # Old events may be archived in Parquet files, which the table `parts` lists. These are copied into the backup's
+        # folder. The column `place` says where a file is, and an empty one means the log's own folder.
         if connection.execute("SELECT 1 FROM facts WHERE name = 'archived'").fetchall():
             for file in map(ArchivedFile._make, connection.execute("SELECT * FROM parts")):
                 if not lake.has(file):

@@ -61,13 +61,16 @@ class EmbeddedVenueExecutor(Executing):
         self._check = check
 
     def _check_account(self) -> None:
+        """Raise VenueError unless the account is safe to trade. No other thread calls the venue meanwhile."""
         with self._standby.venue_lock:
             self._check()
 
     def _take_over(self) -> DriverLog:
+        """Return the log to write to. The lock on the book's folder already keeps other executors out."""
         return DriverLog(self._store, self._clock, self._venue_name)
 
     def _halts(self) -> EmbeddedHalts:
+        """Return a reader of the book's pause and kill commands."""
         return EmbeddedHalts(self._store, self._event_log.deployment())
 
 
@@ -114,14 +117,17 @@ class DriverLog:
         return list(map(self._store.event, rows))
 
     def new_orders(self) -> EmbeddedTail:
+        """Return a reader of the order and cancel requests after those that `read` has returned."""
         return EmbeddedTail(self._store, {ORDERS: self._cursor.after[ORDERS]})
 
     def append(self, events: Sequence[Event]) -> None:
+        """Store the executor's events in the topic `fills`, and count them in the metrics."""
         self._store.append([(FILLS, event) for event in events], self._clock())
         self._events_since_cached += len(events)
         metrics.executed(events)
 
     def report(self, report: ExecutorReported) -> None:
+        """Store the executor's heartbeat, and refresh the cached replay of the log if that has fallen behind."""
         self._store.append([(EXECUTORS, report)], self._clock())
 
         # This is a good time to bring the cache up to date, because no placement waits to be sent.
@@ -145,6 +151,7 @@ class EmbeddedHalts:
         self._cursor = Cursor(store, {CONTROL: start})
 
     def poll(self, book: Book, now: int) -> Iterator[Halt]:
+        """Yield the new pauses and kills that the book's desk would obey. Never waits."""
         for row in self._cursor.read():
             if halt := halt_of(self._store.event(row), book, self._deployment, row.written_at, now):
                 yield halt

@@ -76,15 +76,20 @@ def retry_during_failover[T](
             if not is_temporary and error_name not in _UNKNOWN_TOPIC_ERRORS:
                 raise
 
+            # Past `timeout_s`, looking for new leaders is worthwhile only if there is another broker to take over.
             if broker_count > 1 or time.monotonic() - began_at < timeout_s:
                 with suppress(KafkaException):
                     broker_count = max(broker_count, refresh_leaders(attempt_timeout_s))
 
-            # Several brokers need time to replace a leader, and one of them may not have heard of a new topic yet.
-            if broker_count > 1:
-                total_timeout_s = max(timeout_s, FAILOVER_S) if is_temporary else STALE_S
+            # The total time depends on whether the error is temporary, or else an unknown topic.
+            if broker_count > 1 and is_temporary:
+                total_timeout_s = max(timeout_s, FAILOVER_S)  # the cluster needs time to replace a leader
+            elif broker_count > 1:
+                total_timeout_s = STALE_S  # this broker may not have heard of a new topic yet
+            elif is_temporary:
+                total_timeout_s = timeout_s
             else:
-                total_timeout_s = timeout_s if is_temporary else 0.0
+                total_timeout_s = 0.0  # a single broker knows all topics
             waited_s = time.monotonic() - began_at
             remaining_s = total_timeout_s - waited_s
             if remaining_s < PAUSE_S:

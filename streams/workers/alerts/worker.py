@@ -121,7 +121,8 @@ class Alerter(Alerting):
         starts = {(topic, number): 0 if topic == BOOKS else end for (topic, number), end in end_offsets.items()}
 
         # A scanned topic continues at its saved offset. If that lies beyond the end, the topic was deleted or restored,
-        # and is read again as far back as the outbox recognizes repeats.
+        # and is read again as far back as the outbox recognizes repeats. Without a saved offset, no worker has scanned
+        # it before, and only the last `FIRST_SCAN_NS` are reported.
         keys = {(topic, number): f"{topic}/{number}" for topic, number in partitions_of(SCANNED)}
         fallback_times_ms = {
             partition: (now - (KEEP_NS if key in saved_offsets else FIRST_SCAN_NS)) // NS_PER_MS
@@ -224,7 +225,7 @@ def topic_problems(kafka: Kafka, open_incidents: Mapping[str, NoticeQueued]) -> 
     except KafkaError:  # the sentinel reports it
         return reported_problems
 
-    # The correcting command is left out, because it would not survive the defusing of links.
+    # The correcting command is left out, since alerts rewrite whatever looks like a link, and would garble it.
     texts = [
         f"{fault}; `quorum status` shows how to correct it" for fault, _ in explain_unsafe_settings(unsafe_settings)
     ]
@@ -237,7 +238,10 @@ def topic_problems(kafka: Kafka, open_incidents: Mapping[str, NoticeQueued]) -> 
 
 
 def _change_of(message: Message) -> Change | None:
-    return (message.key() or b"").decode(errors="replace") if message.value() is None else read_trusted(message, Event)
+    """Return what a record of `notices` does: its event, or the key that it deletes. Return None if it is refused."""
+    if message.value() is None:  # a tombstone
+        return (message.key() or b"").decode(errors="replace")
+    return read_trusted(message, Event)
 
 
 class LakeLag:

@@ -210,8 +210,8 @@ class Executing(WorkerService):
         """Tells this process's reports from those of others."""
         self._problem = "starting"
         self._reported_at_s: float | None = None
-        self._reported_count_at = 0
-        """The time of the count of the account's holdings that was last reported."""
+        self._reported_inventory_at = 0
+        """The last heartbeat listed the account's holdings and open orders as of this time."""
         self._silent_s = 0
         self._instrument_checks: dict[str, tuple[Market, str, int]] = {}
         """By instrument: the rules that were last checked, what ruled out entries, and when."""
@@ -232,6 +232,8 @@ class Executing(WorkerService):
             if reason := disagreement(self._book, self._venue_name, registry):
                 raise BookError(reason)
 
+            # The watchdog ends a hung process. The standby places stops while this thread waits for the log. "Pushes"
+            # are the venue's announcements of fills, and "wind-down" has the standby prepare for the shutdown.
             Threads().start("watchdog", Probe(self._exit_if_hung, 1).run, stopping)
             threads.start("standby", partial(self._standby.supervised, self._health))
             threads.start("pushes", partial(self._venue.listen, self._standby.venue_lock))
@@ -251,7 +253,10 @@ class Executing(WorkerService):
                 raise UnprotectedError(warning)
 
     def _wind_down_standby(self, stopping: threading.Event) -> None:
-        """Have the standby wind down too, and log the result in time: a call to the log may outlast the process."""
+        """At shutdown, have the standby thread cancel entries that need a stop, and warn if a stop is still lacking.
+
+        This has its own thread, because the executor's may hang in a call to the log until the process ends.
+        """
         stopping.wait()
         self._standby.is_stopping = True
 
@@ -282,8 +287,12 @@ class Executing(WorkerService):
         """Raise VenueError unless the account is safe to trade. By default, the caller has already made sure."""
 
     def _on_failure(self, reason: str) -> None:
+        """Record why the executor starts over, and keep the process alive if its standby thread manages the stops."""
         self._problem = reason
-        if self._standby.is_needed:  # the failures start anew, so that no liveness probe ends the process
+
+        # Repeated failures make the liveness probe end the process, and a new one could place no stop until the log is
+        # back. Removing this service from the health report resets its count of failures.
+        if self._standby.is_needed:
             self._health.gone(PART)
 
     def turns(self) -> Turns:
@@ -318,7 +327,7 @@ class Executing(WorkerService):
 
                 # The report is a heartbeat, which is sent early if it has news.
                 problem = _problem_of(driver) or driver.state.entry_ban
-                has_news = problem != self._problem or driver.state.inventory.at != self._reported_count_at
+                has_news = problem != self._problem or driver.state.inventory.at != self._reported_inventory_at
                 if self._report_age_s() >= REPORT_S or has_news:
                     self._report(fenced_log, problem, driver)
                     RECONCILED.labels(book, self._venue_name).set(driver.state.reconciled_at / NS_PER_S)
@@ -342,6 +351,7 @@ class Executing(WorkerService):
             instrument.calendar = calendar if calendar is file_calendars.get(instrument_id) else None
 
     def _running_book(self) -> Book:
+        """Return the book's settings in the log, which commands may have changed; the file's if the log has none."""
         return next((book for book in self._registry.books if book.name == self._book.name), self._book)
 
     def _update_entry_bans(self, driver: Driver) -> None:
@@ -378,13 +388,14 @@ class Executing(WorkerService):
         text = printable(problem)[:MAX_NOTE_CHARS]
         fields: dict[str, object] = {"venue": self._venue_name, "cause": self._process_id, "problem": text}
         if driver:
+            # `left` is what the venue still has of the book's holdings and orders, and `others` what is the owner's.
             inventory = driver.state.inventory
             fields |= {
                 "counted_at": inventory.at,
                 "left": _join_within_limit(inventory.of_book),
                 "others": _join_within_limit(inventory.of_others),
             }
-            self._reported_count_at = inventory.at
+            self._reported_inventory_at = inventory.at
         if driver and problem:
             fields |= {
                 "has_difference": problem == _difference_of(driver),
@@ -399,9 +410,11 @@ class Executing(WorkerService):
         self._silent_s = 0
 
     def _report_age_s(self) -> float:
+        """Return the seconds since the last heartbeat was written; 0 before the first."""
         return 0.0 if self._reported_at_s is None else time.monotonic() - self._reported_at_s
 
     def _why_not_ready(self) -> str:
+        """Return the reported problem, or that heartbeats are overdue; empty if the executor is ready."""
         is_silent = self._report_age_s() > MAX_EXECUTOR_SILENCE_NS / NS_PER_S
         return self._problem or ("a call to the log or the venue hangs" if is_silent else "")
 
@@ -417,10 +430,12 @@ class Executing(WorkerService):
 
 
 def _calendars_by_id(book: Book) -> dict[str, Calendar | None]:
+    """Return each instrument's trading calendar by its id; None for one that has no calendar."""
     return {instrument.id: calendar for instrument, calendar in zip(book.instruments, calendars(book), strict=True)}
 
 
 def _join_within_limit(items: Sequence[str]) -> str:
+    """Join descriptions with commas, and cut the text to fit a field of the heartbeat."""
     return shorten(printable(", ".join(items)), MAX_NOTE_CHARS, placeholder=" and more")
 
 

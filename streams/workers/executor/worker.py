@@ -27,12 +27,15 @@ class KafkaHalts:
     """Follows pauses and kills on `control`. A repeated halt is harmless: it ends only what was decided before it."""
 
     def __init__(self, kafka: Kafka, book: str) -> None:
+        """Begin with the commands that the book's desk may not have processed yet."""
+        # The desk's clock may be ahead of the one that dated a command, so a margin is taken off its progress.
         progress = newest_progress(kafka, partition_of(book), [book]).get(book)
         self._desk_reached_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
         _, self._initial_end_offset = bounds(kafka, CONTROL, 0)
         """A halt before this offset and before `_desk_reached_at` has been obeyed or refused by the desk."""
         self._deployment = deployment(kafka)
 
+        # Offsets are found by the time of writing, which may come from yet another clock, hence a second margin.
         start = offset_at(kafka, CONTROL, 0, max(0, self._desk_reached_at - MAX_CLOCK_SKEW_NS) // NS_PER_MS)
         self._earlier_messages = list(read_partition(kafka, CONTROL, 0, start))
         """Commands from before the start. The first poll must have them, or an entry could be sent before."""
@@ -79,10 +82,12 @@ class VenueExecutor(Executing):
         self._secret = secret
 
     def _take_over(self) -> FencedLog:
+        """Fence off earlier executors, and return the log to write to. Raises ReplacedError if a later one runs."""
         self._yield_to_successor()
         return FencedLog(self._kafka, self._book.name, self._venue_name, self._secret)
 
     def _halts(self) -> KafkaHalts:
+        """Return a reader of the book's pause and kill commands."""
         return KafkaHalts(self._kafka, self._book.name)
 
     def _yield_to_successor(self) -> None:

@@ -51,10 +51,11 @@ class Answering:
         voters: Callable[[Book], Mapping[str, Voter]] = offline_voters,
         outside: ModelClients = model_clients,
     ) -> None:
-        """Build the models, with outside calls disabled. Raises BookError if one cannot be built.
+        """Build the models. Raises BookError if one cannot be built.
 
-        `publish` returns once events are stored, and `on_finished` gets the id of each request whose verdict is.
-        `voters` returns a book's offline voters, `outside` its other models.
+        `voters` returns a book's offline voters, and `outside` its models that are called over a network. Those are not
+        called before the caller has opened the book's budget account. `publish` returns once events are stored.
+        `on_finished` is called with a request's id once its verdict is stored.
         """
         self._publish_events = publish
         self._clock = clock
@@ -99,8 +100,8 @@ class Answering:
             return BUSY_WAIT_S
         return IDLE_WAIT_S
 
-    def is_open(self, book: str) -> bool:
-        """Return whether a book's outside models may be called."""
+    def is_account_open(self, book: str) -> bool:
+        """Return whether this gateway has the log that records a book's paid calls, and so may make such calls."""
         return self.accounts[book].log is not None
 
     def is_answered(self, request_id: str) -> bool:
@@ -186,7 +187,7 @@ class Answering:
         if request.deadline_at <= self._clock():
             self._calls.ask(request)  # fails it, as its deadline has passed
             return
-        if not self.is_open(request.book):
+        if not self.is_account_open(request.book):
             self._deferred_requests.append(request)
             return
 
@@ -260,10 +261,12 @@ class Answering:
         return key
 
     def _finish(self, request_id: str) -> None:
+        """Mark a request as answered, and tell the caller."""
         self._unfinished_ids.discard(request_id)
         self._on_finished(request_id)
 
     def _remember_answered(self, request_id: str) -> None:
+        """Remember that a request has its verdict, so that a repeat is recognized. The oldest is forgotten."""
         self._answered_ids[request_id] = None
         if len(self._answered_ids) > REMEMBERED_ANSWERS:
             self._answered_ids.popitem(last=False)
@@ -282,7 +285,7 @@ class Answering:
                 self._alerted_circuits.add(circuit)
                 text = f"calls to {circuit.endpoint} are paused: {circuit.reason}; the last: {circuit.last_failure}"
                 for book in sorted(books):
-                    if self.is_open(book):  # otherwise another gateway serves the book
+                    if self.is_account_open(book):  # otherwise another gateway serves the book
                         self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, "warning", text))
 
     def circuit_states(self) -> dict[str, str]:

@@ -65,6 +65,8 @@ class KafkaProcess(Process):
         registry = self.registry
         if lake:
             _refuse_archived(self.kafka, registry, files, lake)
+
+        # A new book is refused if the topics' settings can lose records.
         self.event_log.admit(registry.unknown(files))
         starts = starts_of(self.event_log, registry, files)
 
@@ -85,10 +87,7 @@ class KafkaProcess(Process):
         `start` is where inputs are read from if no offset is saved. If `processes` is None, their number depends on the
         cores, the running books, and the `books` about to start.
         """
-        from loky import cpu_count
-
-        from quorum.streams.hosting.worker_process import Worker, run_roles, spread, useful_processes
-        from quorum.streams.supervisor.child_processes import Child, ChildJob
+        from quorum.streams.hosting.worker_process import Worker, spread
 
         admin.create_topics(self.kafka)
         if not books:  # with books, `starts` has already checked the topics
@@ -102,24 +101,39 @@ class KafkaProcess(Process):
                 return  # stopped while it waited
 
             if processes is None:
-                self.registry.load()
-                book_names = {book.name for book in (*self.registry.books, *books)}
-                processes = useful_processes(roles, len(book_names), cpu_count())
+                processes = self._useful_process_count(roles, books)
             main_roles, children = spread(roles, processes)
 
-            # A child with a suffix repeats a role. Several desks then share the partitions, and one may get none.
+            # A child whose name has a suffix repeats a role. Desks then share the partitions, and one may get none.
             options: dict[str, Any] = {"start": start, "may_idle": any(suffix for _, suffix in children)}
-            for child_roles, suffix in children:
-                worker_name = self.worker + suffix if self.worker else ""
-                work = partial(run_roles, self.kafka, child_roles, name=worker_name, **options)
-                job = ChildJob(work, self._name, self._secrets, has_metrics=bool(self._health_port))
-                child_name = child_roles[0] + suffix
-                self.services[child_name] = partial(Child, child_name, job, self.health)
+            for child_roles, name_suffix in children:
+                self._add_child_process(child_roles, name_suffix, options)
 
             options |= {"name": self.worker, "extra_roles": self.services}
-            freeze()  # a full collection of all modules would stop every role for over 100 ms
+            freeze()  # or a garbage collection that scans all modules would stop every role for over 100 ms
             with self._executing(stopping):
                 Worker(self.kafka, self.registry, main_roles, self.health, **options).run(stopping)
+
+    def _useful_process_count(self, roles: Sequence[Role], starting_books: Sequence[Book]) -> int:
+        """Return how many processes these roles can use, given the cores and the books that run or will start."""
+        from loky import cpu_count
+
+        from quorum.streams.hosting.worker_process import useful_processes
+
+        self.registry.load()
+        book_names = {book.name for book in (*self.registry.books, *starting_books)}
+        return useful_processes(roles, len(book_names), cpu_count())
+
+    def _add_child_process(self, roles: tuple[Role, ...], name_suffix: str, options: dict[str, Any]) -> None:
+        """Add a service that runs `roles` in a child process. `name_suffix` tells apart children with equal roles."""
+        from quorum.streams.hosting.worker_process import run_roles
+        from quorum.streams.supervisor.child_processes import Child, ChildJob
+
+        worker_name = self.worker + name_suffix if self.worker else ""
+        work = partial(run_roles, self.kafka, roles, name=worker_name, **options)
+        job = ChildJob(work, self._name, self._secrets, has_metrics=bool(self._health_port))
+        child_name = roles[0] + name_suffix
+        self.services[child_name] = partial(Child, child_name, job, self.health)
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
         """Add the executor of the real account `name`, after checking that its API key and settings are safe.
@@ -137,9 +151,9 @@ class KafkaProcess(Process):
         secret = signing_secret(book.accounts[name], keys)
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, clock)))
 
-        # The check has to pass only once. Trying it now refuses an unsafe key before anything starts.
+        # The check has to pass only once, hence the cache. Trying it now refuses an unsafe key before anything starts.
         check_safety = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))
-        outage_during(check_safety)
+        outage_during(check_safety)  # only logs an outage of the venue, and raises any other failure
 
         def execute(stop: threading.Event) -> None:
             if await_venue(check_safety, self.health, stop):
@@ -199,6 +213,7 @@ class KafkaProcess(Process):
                 return stopping.wait(PROBE_S)
             return True
 
+        # Only the service's first start waits for Kafka. Thanks to the cache, a restart does not.
         await_kafka = cache(partial(wait_until, try_kafka, inf))
 
         def build_when_kafka_is_up() -> WorkerService:
@@ -230,6 +245,8 @@ class KafkaProcess(Process):
         super().add_feeds(books, plan)
         feeds = [open_feed(name, settings) for name, settings in plan.feeds(books).items()]
         topics = [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
+
+        # The feeds also send each book the price history that warms it up, which takes an operator's rights.
         self.acts_as += ["operator", *feed_roles(topics)]
         self.services["registry"] = lambda: self.registry
 

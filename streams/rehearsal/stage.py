@@ -96,6 +96,7 @@ class RehearsalExecutor(PaperExecutor):
 
     @property
     def _book(self) -> PaperBook:
+        """The paper account of the one book that is rehearsed."""
         return self.books[self._name]
 
     def _poll_and_execute(self) -> None:
@@ -107,10 +108,12 @@ class RehearsalExecutor(PaperExecutor):
             self._reported_progress = progress
 
     def _give_up(self, _book: PaperBook, error: Exception) -> None:
-        raise error  # it is the only book
+        """Raise a book's error instead of halting that book, because a rehearsal has no other book to serve."""
+        raise error
 
     def _sent_at(self, _message: Message) -> int:
-        return 0  # on archive time, no order is late
+        """Return 0 instead of an order's Kafka timestamp, because on the archive's time no order is sent late."""
+        return 0
 
     def _route_record(self, message: Message) -> None:
         """Apply a time notice from the sequencer to the simulated exchange, and treat other records as on paper.
@@ -147,7 +150,7 @@ class RehearsalSequencer(WorkerService):
         self._partitions = partitions_of(topic.name for topic in INPUTS)
         self._partitions += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = new_client(Producer, kafka.producer() | {"linger.ms": 5})
-        self._archive_inputs = self._in_order(source)
+        self._archive_inputs = self._merged_inputs(source)
         self._prices_end = NEVER
         """Time of the archive's last price, once that has been read."""
         self._published_count = self._next_ordinal = 0
@@ -170,7 +173,7 @@ class RehearsalSequencer(WorkerService):
         """Whether the next input has been shown to the executor."""
         self._mark_ns = book.mark_every_min * NS_PER_MIN
         self._has_begun = self._is_archive_read = False
-        self._paced_until = NEVER
+        self._may_run_until = NEVER
         self.pacer: WallPacer | None = None
         self.done = threading.Event()
         """Set when the archive is finished."""
@@ -222,6 +225,7 @@ class RehearsalSequencer(WorkerService):
         return next_input is None or _position(next_input) > present
 
     def _ask_strategy(self, now: int) -> None:
+        """Run the strategy at `now`, and journal the targets that it sets."""
         self._strategy.answer(now, lambda targets: self._write_journal([targets]))
 
     def _journal_next_event(self) -> None:
@@ -264,7 +268,7 @@ class RehearsalSequencer(WorkerService):
         """Journal the archive's next input, unless it is a price that the executor must see first."""
         # A price may fill a working order, and that fill may belong before it in the journal. So the executor gets the
         # price in one turn, and the journal in a later one.
-        has_working_orders = self._executor_progress.requests > 0
+        has_working_orders = self._executor_progress.requests > 0  # an executor reports them in this field
         if has_working_orders and _position(event).rank == MARKET_RANK and not self._is_next_input_announced:
             self._announce(event.observed_at, event)
             self._is_next_input_announced = True
@@ -272,7 +276,7 @@ class RehearsalSequencer(WorkerService):
             self._write_journal(self._pop_inputs(_position(event)))
             self._is_next_input_announced = False
 
-    def _in_order(self, source: Archive) -> Iterator[Event]:
+    def _merged_inputs(self, source: Archive) -> Iterator[Event]:
         """Yield the archive's prices and other inputs, such as news, merged in the order of a local replay."""
         other_inputs = archived_inputs(source)
         other_input = next(other_inputs, None)
@@ -294,7 +298,8 @@ class RehearsalSequencer(WorkerService):
 
     def _last_mark_at(self) -> int:
         """Return how far the clock runs: to the first equity mark at or after the last price."""
-        return -(-self._prices_end // self._mark_ns) * self._mark_ns
+        mark_count = -(-self._prices_end // self._mark_ns)  # a division that rounds up
+        return mark_count * self._mark_ns
 
     def _next_input(self) -> Event | None:
         """Drop the refused inputs that come next, and return the first other one; None if Kafka has returned none."""
@@ -350,8 +355,9 @@ class RehearsalSequencer(WorkerService):
 
     def _wait_for_pace(self, now: int) -> None:
         """If the user has set a speed, sleep until the wall clock has caught up with the archive's time `now`."""
-        if self.pacer is not None and (self._paced_until == NEVER or now > self._paced_until):
-            self._paced_until = self.pacer.horizon(now)
+        # Each sleep allows a short span of the archive's time to run. `NEVER` means that there has been no sleep yet.
+        if self.pacer is not None and (self._may_run_until == NEVER or now > self._may_run_until):
+            self._may_run_until = self.pacer.horizon(now)
 
     # Kafka
 
@@ -381,14 +387,17 @@ class RehearsalSequencer(WorkerService):
     def _are_results_complete(self) -> bool:
         """Return whether desk, gateway and executor have processed all records, and all their results are here."""
         seq = self._journal.seqs[self._name]
-        return (
-            self._desk_progress.seq == seq
-            and self._executor_progress.seq == seq
-            and self._executor_progress.cause == self._last_notice_id
-            and len(self._request_numbers) == self._answered_count + len(self._verdicts)
-            and len(self._question_ids) == self._desk_progress.requests
-            and self._fill_count == self._executor_progress.orders
-        )
+        desk = self._desk_progress
+        executor = self._executor_progress
+        are_caught_up = desk.seq == seq and executor.seq == seq and executor.cause == self._last_notice_id
+        if not are_caught_up:
+            return False
+
+        # The desk reports how many questions it has asked. The executor's `orders` counts its fills and other answers.
+        has_all_questions = len(self._question_ids) == desk.requests
+        has_all_verdicts = len(self._request_numbers) == self._answered_count + len(self._verdicts)
+        has_all_fills = self._fill_count == executor.orders
+        return has_all_questions and has_all_verdicts and has_all_fills
 
     def _receive(self, message: Message) -> None:
         """Process a message from Kafka: a progress report, a question to the voters, or an input for the journal."""
@@ -406,6 +415,7 @@ class RehearsalSequencer(WorkerService):
             self._receive_input(topic, message)
 
     def _update_progress(self, progress: Event) -> None:
+        """Keep a progress report if it is from the book's desk or its executor. Other records are ignored."""
         if isinstance(progress, JournalProcessed) and progress.key == self._name:
             self._desk_progress = progress
         elif isinstance(progress, JournalProcessed) and progress.key == snapshot_key(self._name):
@@ -441,5 +451,6 @@ class RehearsalSequencer(WorkerService):
 
 
 def _position(event: Event) -> Position:
+    """Return where an event belongs in the journal: its time, and the rank that orders events of equal time."""
     is_market_data = TOPIC_OF[type(event)] in ("ticks", "bars")
     return Position(event.observed_at, MARKET_RANK if is_market_data else RANK_OF[type(event)])

@@ -117,13 +117,13 @@ def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.schemas.events.execution import OrderFilled
-    from quorum.streams.workers.executor.missed_trades import read_statement, records_of
+    from quorum.streams.workers.executor.missed_trades import missed_trade_events, read_statement
 
     trades = read_statement(statement)
     account = book.accounts[name]
     is_confirmed = confirm == book.name
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
-        lacking = partial(records_of, trades, book.name, account, opened, time.time_ns)
+        lacking = partial(missed_trade_events, trades, book.name, account, opened, time.time_ns)
         records = lacking(event_log.executions(book.name)[0])  # first, so that a wrong file disturbs no executor
         if records and is_confirmed:
             with _as_executor(book, name, event_log) as log:

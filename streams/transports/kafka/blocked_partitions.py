@@ -48,9 +48,11 @@ class BlockedPartition(NamedTuple):
         return f"{self.namespace}{self.topic}/{self.partition} at offset {self.offset}"
 
     def concerns(self, book: str, *, has_accounts: bool) -> bool:
-        """Return whether this blocked partition may hold back a book's records. Inputs can be in any partition."""
-        if self.topic in BY_BOOK:
+        """Return whether this blocked partition may hold back a book's records."""
+        if self.topic in BY_BOOK:  # such a topic keeps all of a book's records in one partition
             return self.partition == partition_of(book)
+
+        # In other topics, such as those of prices, any partition may have records for the book.
         return not (self.topic == PAPER_FILLS and has_accounts)  # a book with real accounts has no paper fills
 
 

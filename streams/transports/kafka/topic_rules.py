@@ -57,10 +57,12 @@ class UnsafeSetting(NamedTuple):
 
 
 def _at_least(setting: str, minimum: int, harm: str, wanted: int | None = None) -> TopicRule:
+    """Return the rule that a topic setting must be at least `minimum`. It is set to `wanted`, or else to `minimum`."""
     return TopicRule(setting, wanted or minimum, lambda value: int(value) >= minimum, harm)
 
 
 def _exactly(setting: str, wanted: str, harm: str) -> TopicRule:
+    """Return the rule that a topic setting must equal `wanted`. `harm` says what another value does."""
     return TopicRule(setting, wanted, lambda value: value == wanted, harm)
 
 
@@ -113,8 +115,9 @@ def plan_topic(kafka: Kafka, topic: Topic, replicas: int) -> PlannedTopic:
     Even settings that equal Kafka's defaults are included, because the brokers may have other defaults.
     """
     config = {rule.setting: str(rule.wanted) for rule in _rules(kafka, topic, replicas)}
-    # A broker accepts compressed batches that no client of ours can unpack, and that would block their partition
-    # for good. It repacks those of another codec than this, and then applies its limit on size.
+
+    # A producer could send a compressed batch that our clients cannot unpack, which would block its partition for good.
+    # With a fixed codec, the broker repacks batches in any other codec, and applies its size limit to the result.
     config["compression.type"] = "lz4" if topic.name == JOURNAL else "uncompressed"
     if topic.compacted:
         config |= {"cleanup.policy": "compact", "segment.bytes": str(COMPACTED_SEGMENT_BYTES)}

@@ -178,6 +178,7 @@ class ChatListener(WorkerService):
                 self._unsent_replies.append(unsent)
 
     def _try_to_send(self, chat: int, reply: ChatReply) -> bool:
+        """Send a reply to a Telegram chat, cut to the maximum length, and return whether it was delivered."""
         try:
             self._bot.send(chat, fitted(reply.text.splitlines(), MAX_CHARS), reply.buttons)
         except DeliveryError:

@@ -13,6 +13,7 @@ from quorum.market.calendar import calendars, entry_hours
 from quorum.projection.projection import EquityPoint
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
@@ -156,15 +157,10 @@ class ConditionWatch:
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
         for instrument, *schedules in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
             key = (book.name, instrument.id)
-            incident = f"{book.name}/stale/{instrument.id}"[:255]
+            incident = f"{book.name}/stale/{instrument.id}"[:255]  # PagerDuty's limit
 
-            # No price is expected while the market is closed or the instrument is not in use.
             is_closed = any(schedule and not schedule.is_open(now) for schedule in schedules)
-            if (
-                is_closed
-                or not instrument.is_member(now)
-                or (instrument.expiry and not book.is_current(instrument, now))
-            ):
+            if is_closed or not _is_in_use(book, instrument, now):  # no price is expected
                 self._prices_expected_since[key] = now
                 continue
 
@@ -176,6 +172,13 @@ class ConditionWatch:
                     f"the book has had no fresh price of {instrument.id} for over {limit_s} s, and opens nothing in it"
                 )
                 yield OpenProblem(incident, "stale-data", "warning", text, book.name)
+
+
+def _is_in_use(book: Book, instrument: Instrument, now: int) -> bool:
+    """Return whether an instrument is in the book's universe at `now` and, if a future, is the contract to trade."""
+    if not instrument.is_member(now):
+        return False
+    return not instrument.expiry or book.is_current(instrument, now)
 
 
 def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[OpenProblem]:

@@ -34,17 +34,19 @@ def report(event: Event, outbox: Outbox, now: int) -> None:
     if isinstance(event, BreakerReset):
         outbox.resolve(_incident_of(event), event.observed_at, event.seq)
     elif notice := _notice_for(event):
-        outbox.add(notice, now, is_silent=isinstance(event, BreakerTripped) and _has_an_alert(event))
+        # A silent notice opens its incident but sends no message, so that people get one message and not two.
+        outbox.add(notice, now, is_silent=isinstance(event, BreakerTripped) and _comes_with_alert(event))
 
 
 def kind_of(alert: AlertRaised) -> NoticeKind | None:
-    """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
+    """Return the kind under which an alert is routed to channels, or None if it only repeats a `BreakerTripped`."""
     is_from_worker = not alert.cause  # the alerts of a desk name the record that caused them
     if not is_from_worker and alert.kind == "breaker":
         return None
     if alert.kind:
         return alert.kind
 
+    # A worker's alert may have no kind, and is then recognized by how its text begins.
     if is_from_worker:
         for opening_words, kind in _KIND_BY_TEXT.items():
             if re.match(opening_words, alert.text):
@@ -71,22 +73,28 @@ def _notice_for(event: Event) -> NoticeQueued | None:
 
 
 def _build_notice(event: Event, kind: NoticeKind, severity: Severity, text: str, **fields: Any) -> NoticeQueued:  # noqa: ANN401
+    """Build the notice about an event, with that event's id, time and book. `fields` are further fields of it."""
     fields |= {"cause": event.id, "seq": event.seq}
     return notice_of(event.id, kind, severity, text, at=event.observed_at, book=event.book, **fields)
 
 
-def _has_an_alert(event: BreakerTripped) -> bool:
-    """Return whether an `AlertRaised` says more about the trip than the event itself."""
-    return event.rule in ("rule", "custom_failed") or (event.rule == "invariant" and not event.reason)
+def _comes_with_alert(trip: BreakerTripped) -> bool:
+    """Return whether the desk raises an `AlertRaised` along with a breaker's trip, which says more than the trip."""
+    # `trip.rule` is the breaker's name. "rule" trips when the user's strategy fails, "custom_failed" when the risk file
+    # does. An "invariant" without a reason is a halt, whose alert has the reason.
+    has_user_code_failed = trip.rule in ("rule", "custom_failed")
+    return has_user_code_failed or (trip.rule == "invariant" and not trip.reason)
 
 
 def _describe_trip(event: BreakerTripped) -> str:
+    """Return a sentence on which breaker has tripped, at what value, with what effect, and why."""
     text = f"{event.key}: the {event.rule} breaker tripped{measured(event)}"
     reason = f": {event.reason}" if event.reason else ""
     return f"{text} and {EFFECTS[event.response]}{reason}"
 
 
 def _incident_of(event: BreakerTripped | BreakerReset) -> str:
+    """Return the name of the incident that a breaker's trip opens and its reset resolves."""
     return breaker_incident(event.book, event.rule, event.key)
 
 

@@ -1,6 +1,6 @@
 """Writes the notification for each fill: whether the money was real, what was traded, and why."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from logging import getLogger
 
 from msgspec.structs import replace
@@ -45,21 +45,27 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
     orders = find(OrderRequested, (change.order for change in changes if not change.order.startswith(EXTERNAL)))
     approvals = find(TradeApproved, (order.approval for order in orders.values()))
     proposals = find(TradeProposed, (approval.proposal for approval in approvals.values()))
-    trail = {**orders, **approvals, **proposals}
+    trail: dict[str, Event] = {**orders, **approvals, **proposals}
 
     for change in _merge_adjustments(changes):
         fill = fills.get(change.cause)
-        why = OrderReason.of(change.order, lambda _, id: trail.get(id)).why()
-        if change.order.startswith(EXTERNAL) and not forced_by(change.order):
-            why = "someone else has traded at the venue"
-        why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name
-        why = why or "the strategy gave no reason"
-
+        why = _why_traded(change.order, trail)
         money = MONEY_WORDS["paper" if change.cause in paper_fills else _money_of(book)]
         heading = money[0].upper() + money[1:]
         text = f"{heading}: {_describe_trade(change, fill)}. {_describe_result(change, book)}. Why: {why}"
         filled_at = (fill or change).occurred_at
         yield notice_of(change.id, "fill", "info", text, at=filled_at, book=book_name, cause=change.cause)
+
+
+def _why_traded(order_id: str, trail: Mapping[str, Event]) -> str:
+    """Return the reason for an order in words. `trail` has orders, their approvals and their proposals, by id."""
+    why = OrderReason.of(order_id, lambda _, id: trail.get(id)).why()
+
+    # An order that the book did not send is either forced by the venue, as in a liquidation, or somebody else's.
+    if order_id.startswith(EXTERNAL) and not forced_by(order_id):
+        why = "someone else has traded at the venue"
+    why = why.replace(".py ", " ")  # a chat app would turn a file name such as `rule.py` into a link
+    return why or "the strategy gave no reason"
 
 
 def _merge_adjustments(changes: Sequence[PositionChanged]) -> list[PositionChanged]:
@@ -94,7 +100,7 @@ def _find_events[E: Event](
 
 
 def _money_of(book: Book | None) -> Money:
-    """Return the kind of money of a fill that is not on `paper-fills`."""
+    """Return whether a fill that was not simulated used real money or a testnet's; "unknown" without its account."""
     return kind_of_money(book.accounts.values()) if book and book.accounts else "unknown"
 
 
@@ -107,7 +113,8 @@ def _describe_trade(change: PositionChanged, fill: OrderFilled | None) -> str:
     if fill is None:
         return f"traded {change.instrument}, but the fill is not in the log"
     verb = "bought" if fill.side == "buy" else "sold"
-    unfilled = f", {fill.leaves_quantity:,f} of the order unfilled" if fill.leaves_quantity and change.quantity else ""
+    is_flat = not change.quantity  # that is the position after the fill
+    unfilled = f", {fill.leaves_quantity:,f} of the order unfilled" if fill.leaves_quantity and not is_flat else ""
     return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{unfilled}"
 
 

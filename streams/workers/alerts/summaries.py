@@ -60,7 +60,7 @@ def _describe_activity(event_log: EventLog, status: BookStatus, since: int) -> s
             period_start = f"{formats.moment(event.observed_at)} UTC"
             profit_before = EquityPoint.of(event).profit
             break
-        if isinstance(event, PositionChanged) and event.reason is None:
+        if isinstance(event, PositionChanged) and event.reason is None:  # a fill; other changes have a reason
             fee_by_fill[event.id] = event.fee  # by id, because a restarted desk repeats its last events
 
     profit = "unknown" if status.pnl is None else f"{formats.signed(status.pnl - profit_before)} {status.currency}"

@@ -17,13 +17,14 @@ from quorum.connectors.venues.adapter_choice import instruments_at
 from quorum.connectors.venues.protocol import Venue
 from quorum.ledger.money import total
 from quorum.schemas.base import Event
+from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import PROGRESS
-from quorum.schemas.venue import Access, Market
+from quorum.schemas.venue import Access, Holdings, Market
 from quorum.streams.event_log import EventLog
 from quorum.streams.workers.executor.driver import compare
 from quorum.streams.workers.sequencer.registry import Registry
@@ -108,6 +109,7 @@ def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[AccountFi
 
 def _check_market(instrument: Instrument, market: Market) -> Iterator[AccountFinding]:
     """Check that the book's description of an instrument fits the venue's rules for it."""
+    # A book has no kind "margin". It calls such an instrument, a stock at a broker, "spot".
     kind = "spot" if market.kind == "margin" else market.kind
 
     # Each rule is a setting, its value at the venue, whether the two fit, and the verdict if they do not.
@@ -172,45 +174,40 @@ def check_holdings(book: Book, venue_name: str, venue: Venue, markets: Iterable[
         yield _finding("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
 
     for market in markets:
-        instrument_id = market.instrument
-        orders = venue.open_orders(market.instrument)
+        yield from _check_orders_and_position(book.name, account, venue, market, holdings)
+        yield _check_smallest_order(account, market, venue.quote(market.instrument).ask)
 
-        # The ids of the book's orders carry a seal, so sealing one again leaves it unchanged.
-        book_order_count = sum(is_order_of_book(book.name, order.id) for order in orders)
-        yield AccountFinding(
-            instrument_id,
-            "ok",
-            f"open orders: {book_order_count} of the book, {len(orders) - book_order_count} of others",
-        )
 
-        # A position that is neither declared nor the book's would be taken for a difference.
-        position = holdings.positions.get(instrument_id, Decimal(0))
-        is_declared = (
-            abs(position) - backed_quantity(account.other_holdings.get(instrument_id, Decimal(0)), position)
-            < market.lot_size
-        )
-        advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"
-        yield _finding(
-            instrument_id,
-            f"the account holds {_format_value(position)}",
-            "warning",
-            advice,
-            is_ok=is_declared or bool(book_order_count),
-        )
+def _check_orders_and_position(
+    book_name: str, account: AccountSettings, venue: Venue, market: Market, holdings: Holdings
+) -> Iterator[AccountFinding]:
+    """Count an instrument's open orders, and warn of a position that is neither the book's nor declared as other."""
+    instrument_id = market.instrument
+    orders = venue.open_orders(instrument_id)
+    book_order_count = sum(is_order_of_book(book_name, order.id) for order in orders)
+    counts = f"open orders: {book_order_count} of the book, {len(orders) - book_order_count} of others"
+    yield AccountFinding(instrument_id, "ok", counts)
 
-        lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(instrument_id).ask
-        smallest_order_value = max(lot_value, market.min_notional)
-        fits_limits = smallest_order_value <= min(account.max_order_notional, account.max_position_notional)
-        yield _finding(
-            instrument_id,
-            f"the smallest order is worth {smallest_order_value:,.2f}",
-            "failed",
-            "raise the limits",
-            is_ok=fits_limits,
-        )
+    # The executor would report such a position as a mismatch. An open order of the book's suggests it is the book's.
+    position = holdings.positions.get(instrument_id, Decimal(0))
+    declared_holding = account.other_holdings.get(instrument_id, Decimal(0))
+    undeclared_quantity = abs(position) - backed_quantity(declared_holding, position)
+    is_explained = undeclared_quantity < market.lot_size or book_order_count > 0
+    advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"
+    yield _finding(instrument_id, f"the account holds {_format_value(position)}", "warning", advice, is_ok=is_explained)
+
+
+def _check_smallest_order(account: AccountSettings, market: Market, ask_price: Decimal) -> AccountFinding:
+    """Check that the account's limits allow at least the smallest order that the venue accepts."""
+    smallest_quantity = max(market.min_quantity, market.lot_size)
+    smallest_notional = max(smallest_quantity * market.multiplier * ask_price, market.min_notional)
+    fits_limits = smallest_notional <= min(account.max_order_notional, account.max_position_notional)
+    fact = f"the smallest order is worth {smallest_notional:,.2f}"
+    return _finding(market.instrument, fact, "failed", "raise the limits", is_ok=fits_limits)
 
 
 def _format_value(value: object) -> str:
+    """Return a setting's value for a message: a decimal without trailing zeros, and "unknown" for a missing value."""
     return f"{value.normalize():f}" if isinstance(value, Decimal) else str(value or "unknown")
 
 
@@ -242,6 +239,8 @@ def disagreement(file_book: Book, venue_name: str, registry: Registry) -> str:
 def _execution_settings(book: Book, venue_name: str) -> object:
     """Return, for comparison, the settings on which a venue's executor and the running book must agree."""
     account = book.accounts.get(venue_name)
+
+    # `closing` only tells the desk to wind a position down, so it may differ.
     instruments = {instrument.id: replace(instrument, closing=False) for instrument in instruments_at(book, venue_name)}
     account_identity = (account.name, account.testnet, account.contracts) if account else None
     return account_identity, book.currency, instruments
@@ -250,7 +249,7 @@ def _execution_settings(book: Book, venue_name: str) -> object:
 def reconciliation(book: Book, venue_name: str, venue: Venue, event_log: EventLog) -> tuple[list[str], bool]:
     """Compare a book's log with its account. Return remarks with advice, and whether the two agree."""
     account = book.accounts[venue_name]
-    events, orphans = event_log.executions(book.name)
+    events, log_inconsistencies = event_log.executions(book.name)
 
     # Work out what a running executor would find and book, without writing anything.
     differences, missed_events = compare(book.name, account, venue, events, time.time_ns)
@@ -259,15 +258,17 @@ def reconciliation(book: Book, venue_name: str, venue: Venue, event_log: EventLo
 
     remarks = []
     for instrument_id, instrument in state.instruments.items():
-        if (
-            quantity := unprotected_quantity(instrument)
-        ) and not instrument.has_lost_orders:  # a lost stop may well rest
+        # If the log has lost orders, one of them may be a stop that does rest at the venue.
+        quantity = unprotected_quantity(instrument)
+        if quantity and not instrument.has_lost_orders:
             remarks.append(f"warning: no stop rests at the venue for {quantity:f} {instrument_id}")
     remarks += (
         f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}"
         for difference in differences
     )
-    remarks += (f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}" for orphan in orphans)
+    remarks += (
+        f"{fault.about}, {fault.key}: {fault.text}\n  what to do: {fault.advice}" for fault in log_inconsistencies
+    )
     remarks += (f"not booked: {text}\n  what to do: let the executor run; it books this" for text in unbooked)
 
     # The desk's positions can be compared only once all fills are booked.
@@ -275,8 +276,9 @@ def reconciliation(book: Book, venue_name: str, venue: Venue, event_log: EventLo
     if not unbooked and (remark := _desk_difference(book, venue_name, gross_quantity, event_log)):
         return [*remarks, remark], False
 
+    # A difference of kind "market" does not halt the book, but blocks the entries of its instrument.
     has_serious_difference = any(difference.halts or difference.kind == "market" for difference in differences)
-    return remarks, not (has_serious_difference or orphans or unbooked)
+    return remarks, not (has_serious_difference or log_inconsistencies or unbooked)
 
 
 def _desk_difference(book: Book, venue_name: str, executor_total: Decimal, event_log: EventLog) -> str:

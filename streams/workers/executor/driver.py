@@ -105,6 +105,7 @@ class Standby(WorkerService):
             return unsafe_to_leave(state) if state else []
 
     def turns(self) -> Turns:
+        """Call `work` until stopped. After each call, yield how many seconds to pause."""
         try:
             while True:
                 yield 0 if self.work() else IDLE_S
@@ -136,16 +137,23 @@ class Standby(WorkerService):
 
             _, _, commands = step(state, m.Tick(self._clock(), self._venue.pushed()))
             for command in commands:
-                is_change = isinstance(command, m.Change)
-                if is_change:
-                    self._unlogged_changes.append(command)  # even if the call crashes
-                result = _try_call(state.book, self._venue, command)
-                if isinstance(result, Refusal) and result.kind != "duplicate":
-                    self._unlogged_changes.pop()  # nothing has changed at the venue
-                if is_change:
-                    _logger.warning("%s: sent while the log does not answer: %s: %s", state.book, command, result)
+                result = self._call_without_log(state.book, command)
                 step(state, _as_venue_answer(self._clock(), command, result))
             return bool(commands)
+
+    def _call_without_log(self, book: str, command: m.Command) -> object:
+        """Call the venue, and return the result or its VenueError. Remember any change of orders for the driver."""
+        is_change = isinstance(command, m.Change)
+        if is_change:
+            self._unlogged_changes.append(command)  # beforehand, in case the call crashes
+        result = _try_call(book, self._venue, command)
+
+        # A refused change has had no effect. But "duplicate" means that an order with this id does exist.
+        if isinstance(result, Refusal) and result.kind != "duplicate":
+            self._unlogged_changes.pop()
+        if is_change:
+            _logger.warning("%s: sent while the log does not answer: %s: %s", book, command, result)
+        return result
 
 
 class Driver:
@@ -200,7 +208,8 @@ class Driver:
                 else:
                     result = _try_call(self.state.book, self._venue, command)
 
-                if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):  # that has its alert
+                # An instrument that is known to fail has an alert of its own, so its errors are not reported here.
+                if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):
                     self.failure = str(result)
                     self.failed_at = self._clock()
                 _, events, _ = step(self.state, _as_venue_answer(self._clock(), command, result))
@@ -226,7 +235,10 @@ def _try_call(book: str, venue: Venue, command: m.Command) -> object:
 
 
 def _as_venue_answer(now: int, command: m.Command, result: object) -> m.VenueAnswer:
-    """Wrap a call's result as an input of the executor. An error becomes a `VenueFailure`."""
+    """Wrap a call's result as an input of the executor. An error becomes a `VenueFailure`.
+
+    Only an incomplete or unreadable answer keeps its text, because the executor raises an alert with it.
+    """
     if isinstance(result, IncompleteError):
         result = m.VenueFailure(str(result), tuple(result.trades))
     elif isinstance(result, ThrottledError):

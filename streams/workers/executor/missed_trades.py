@@ -90,7 +90,7 @@ def read_statement(path: Path) -> list[MissedTrade]:
     return list(trades.values())
 
 
-def records_of(
+def missed_trade_events(
     trades: Iterable[MissedTrade],
     book: str,
     account: AccountSettings,
@@ -104,6 +104,8 @@ def records_of(
     the account cannot be read.
     """
     markets = venue.markets()
+
+    # A read-only reconciliation gives the fills that the venue still lists, and the executor would book by itself.
     _, events_from_venue = compare(book, account, venue, history, clock)
     state = restore(book, account, venue.instruments, markets, history)
     state.now = clock()
@@ -140,7 +142,8 @@ def _find_placement(state: ExecutorState, trade: MissedTrade) -> tuple[TradedIns
     if len(matches) == 1:
         return matches[0]
 
-    # To help the operator, the error lists the latest placements that are not completely filled.
+    # To help the operator, the error lists the latest placements that may lack trades. An "ended" one lacks none: it
+    # gets that status only once its trades add up.
     unsettled = [placed.params for _, placed in recent if placed.remaining and placed.status != "ended"][-SHOWN_ORDERS:]
     candidates = ", ".join(
         f"{placement.id} ({placement.order_type} to {placement.side} {placement.quantity:f} {placement.instrument})"

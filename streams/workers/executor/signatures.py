@@ -44,7 +44,7 @@ class Signer:
         Raises KafkaError if another key has signed since this key last did. The signer may have been a real executor,
         whose trades would be repeated if its records were ignored.
         """
-        records = _without_repeats(record for record in fills if record.key.partition("@")[2] == self._venue)
+        records = _without_repeats(filter(self._is_of_this_venue, fills))
         authentic_indexes = {index for index, record in enumerate(records) if self._is_signed_with_this_key(record)}
         first_authentic = min(authentic_indexes, default=len(records))
         last_authentic = max(authentic_indexes, default=len(records))
@@ -58,8 +58,8 @@ class Signer:
         if records and not authentic_indexes:
             log.warning("this secret has signed nothing yet, so %d records are taken on trust", len(records))
 
-        # A record is inherited if it is older than the check that it fails: an unsigned one precedes all signatures,
-        # and one with another key's signature precedes this key's first. Anything later is a forgery.
+        # Old records are inherited from earlier executors: unsigned ones from before any signature, and those with an
+        # earlier key's signature from before this key's first. A topic is only appended to, so nobody can add to them.
         first_signed = next((index for index, record in enumerate(records) if record.signature), len(records))
         trusted = []
         forged = []
@@ -77,15 +77,20 @@ class Signer:
 
     def is_current(self, fills: Iterable[ExecutorRecord]) -> bool:
         """Return whether the newest signature at this venue, if there is one, was made with this secret."""
-        signed = _without_repeats(
-            record for record in fills if record.signature and record.key.partition("@")[2] == self._venue
-        )
+        signed = _without_repeats(record for record in fills if record.signature and self._is_of_this_venue(record))
         return not signed or self._is_signed_with_this_key(signed[-1])
 
+    def _is_of_this_venue(self, record: ExecutorRecord) -> bool:
+        """Return whether a record's key, an instrument id of the form `SYMBOL@venue`, names this signer's venue."""
+        _symbol, _, venue = record.key.partition("@")
+        return venue == self._venue
+
     def _signature(self, record: Event) -> str:
+        """Return a record's HMAC under this signer's key, shortened and in hex."""
         return hmac.digest(self._key, _signed_bytes(record), "sha256")[:SIGNATURE_BYTES].hex()
 
     def _is_signed_with_this_key(self, record: ExecutorRecord) -> bool:
+        """Return whether a record's signature is valid under this signer's key. Compares in constant time."""
         return hmac.compare_digest(record.signature.encode(), self._signature(record).encode())
 
 
@@ -109,18 +114,22 @@ def _signed_bytes(record: Event) -> bytes:
 
 
 def _fingerprint(record: ExecutorRecord) -> str:
+    """Return a hash of a record's content and signature. An id would not do, since a forger can copy one."""
     return sha256(_signed_bytes(record) + record.signature.encode()).hexdigest()
 
 
 def _reported_fingerprints(records: Iterable[ExecutorRecord]) -> set[str]:
+    """Return the fingerprints of the forged records that have been reported. Each report has one as its `cause`."""
     return {record.cause for record in records if isinstance(record, DifferenceFound) and record.about == "forgery"}
 
 
 def _described(record: Event) -> str:
+    """Return the words by which a message names a record of the topic `fills`."""
     return f"the {type(record).__name__} {record.id} on topic `fills`"
 
 
 def _forgery_report(forged: ExecutorRecord, now: int) -> DifferenceFound:
+    """Build the event that reports a forged record. Its `cause` is the record's fingerprint, so it is reported once."""
     cause = _fingerprint(forged)
     text = f"{_described(forged)} was not written by the book's executor"
     fields = {"key": forged.key, "cause": cause, "about": "forgery", "text": text, "advice": FORGED}

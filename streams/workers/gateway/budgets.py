@@ -42,12 +42,14 @@ class BudgetAccount:
     """
 
     def __init__(self, book: Book, alert: Callable[[AlertRaised], None], clock: Callable[[], int]) -> None:
-        """Start closed, with nothing spent. `alert` may be called from any thread."""
+        """Start with nothing spent, and allow no call until `log` is set. `alert` may be called from any thread."""
         self.book = book
         self.log: CallWriter | None = None
         self._alert = alert
         self._clock = clock
-        # A book runs on, so it gets no allowance: its first paid call needs the user's consent.
+
+        # A one-off command may spend a small allowance without asking. A live book spends indefinitely, so its
+        # allowance is empty, and its first paid call needs the user's consent.
         self.budget = CappedBudget(book.budget, self._on_cap_alert, Allowance(), agreed_voters(book))
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
 
@@ -81,7 +83,7 @@ class BudgetAccount:
     def _on_cap_alert(self, alert: CapAlert) -> None:
         """Raise an alert that spending is near a cap or has reached it, once for each hour or day."""
         now = self._clock()
-        span_ns = SPAN_NS.get(alert.span, 0)
+        span_ns = SPAN_NS.get(alert.span, 0)  # 0 for a cap on one call or on the whole run, which has no periods
         period_number = alert.at // span_ns if span_ns else 0
 
         # Reading earlier calls back also crosses the caps of past periods, which have had their alerts.

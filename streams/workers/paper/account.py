@@ -165,6 +165,7 @@ class PaperBook:
 
     @property
     def _has_real_executor(self) -> bool:
+        """Whether another executor trades this live book, so that the paper account only counts its orders."""
         return self._is_live and (self._has_accounts or self.has_own_executor)
 
     def _detect_own_executor(self, record: Event) -> None:
@@ -227,10 +228,10 @@ class PaperBook:
             self._desk_order_count = progress.orders
 
     def advance_exchange(self, now: int, row: Event | None) -> None:
-        """Advance the simulated exchange to `now`, in ns. If `row` is given, process that market event instead.
+        """Advance the simulated exchange ahead of the journal: to `now`, or through the market event `row` if given.
 
-        The exchange then sees `row` before the desk does, as in a replay. The caller must journal nothing else before
-        that event.
+        As in a replay, the exchange then sees `row` before the desk does, and skips it when it arrives in the journal.
+        So the caller must journal nothing else before that event.
         """
         self._show_unseen_rows()
         if row is None:
@@ -259,7 +260,8 @@ class PaperBook:
                 f"but the desk reported {self._desk_order_count}; check that desk and executor use the same journal"
             )
 
-        if self._waiting_records and self._desk_seq > self.seq and self._arrived_order_count == self._desk_order_count:
+        has_records_to_process = self._waiting_records and self._desk_seq > self.seq
+        if has_records_to_process and self._arrived_order_count == self._desk_order_count:
             self._process_records([order for _, order in self._waiting_orders.values() if order.seq <= self._desk_seq])
 
             # Market events can wait while no order could fill, because showing them in bulk is cheaper.
@@ -357,7 +359,11 @@ class PaperBook:
             self._commanded_at = 0
 
     def _apply_record(self, record: Event) -> None:
-        """Run the exchange up to a record that is not market data. Then charge its funding, or verify its answer."""
+        """Run the exchange up to a record that is not market data.
+
+        A funding rate is then charged. A fill or other answer is compared with the one that this exchange gave, whose
+        checksum waits in `unbooked` until the journal shows it.
+        """
         self._show_unseen_rows()
         self._run_exchange_until(record.observed_at)
 
@@ -373,6 +379,7 @@ class PaperBook:
                 self.has_diverged = True
 
     def _apply_settings_answer(self, seq: int) -> None:
+        """Switch to the settings that journal record `seq` asks for, unless the desk has refused them."""
         _, answer = self._settings_answers.pop(seq)
         if isinstance(answer, BookChanged):
             self._apply_settings(book_of(answer.settings))
@@ -409,23 +416,26 @@ class PaperBook:
             # Go no further than the exchange's next timer, such as the arrival or the expiry of an order.
             end = row_count if exchange.due > times[-1] else int(times.searchsorted(exchange.due, "left"))
 
-            # Rows that reach no order are absorbed in bulk. The first one that does is matched by itself.
-            touch = exchange.next_touch(frame, start, end)
-            if touch > start:
-                exchange.absorb(frame, start, touch)
-            if touch < end:
-                self._queue_answers(exchange.on_row(frame, touch))
-                touch += 1
-            start = touch
+            # Rows that can affect no order only update the exchange's prices, in bulk. The next is matched by itself.
+            matching_row = exchange.next_touch(frame, start, end)
+            if matching_row > start:
+                exchange.absorb(frame, start, matching_row)
+            start = matching_row
+            if matching_row < end:
+                self._queue_answers(exchange.on_row(frame, matching_row))
+                start += 1
 
     def _relevant_rows(self, rows: Sequence[Event]) -> list[Event]:
-        """Return the market events that the exchange needs, in journal order. No order arrives between them."""
+        """Return those market events that can change the simulated exchange's state, in journal order.
+
+        Dropping the others saves time. No order may arrive between the events.
+        """
         instruments_with_orders = self.exchange.asked
         instrument_ids = self._instrument_ids
         rows_for_orders = [row for row in rows if row.key in instruments_with_orders]
 
-        # Of an instrument without orders, the exchange keeps only the last price and which kind of row fills orders.
-        # A quote resets both, and of consecutive trades only the first and the last matter.
+        # For an instrument without orders, the exchange keeps only the last price, and whether quotes, trades or bars
+        # would fill an order. A quote resets both, so all before it can go. A run of trades needs its first and last.
         last_quotes: dict[str, Event] = {}
         rows_since_quote: dict[str, list[Event]] = {}
         for row in rows:
@@ -436,7 +446,7 @@ class PaperBook:
                 last_quotes[row.key] = row
                 later_rows.clear()
             elif len(later_rows) > 1 and type(row) is type(later_rows[-1]) is type(later_rows[-2]) is TradeTicked:
-                later_rows[-1] = row
+                later_rows[-1] = row  # the previous trade is now in the middle of a run
             else:
                 later_rows.append(row)
 
@@ -450,9 +460,12 @@ class PaperBook:
             self._queue_answers(self.exchange.on_time(self.exchange.due))
 
     def _queue_answers(self, answers: Iterable[Event]) -> None:
-        """Queue the exchange's answers for release at their time, unless they were published before a restart."""
+        """Queue the exchange's fills and other answers for release at their time, unless published before a restart.
+
+        Each one's checksum is kept in `unbooked`, for comparison when the answer comes back in the journal.
+        """
         for answer in cast("Iterable[Answer]", answers):
-            if self._has_real_executor:  # a real account earns no simulated interest
+            if self._has_real_executor:  # even without orders, the exchange simulates interest on the cash
                 continue
             self.unbooked[answer.id] = _checksum(answer)
             if self._claim_answer(answer):
@@ -481,7 +494,8 @@ class PaperBook:
     def processed(self, cause: str) -> JournalProcessed:
         """Return the paper account's progress report.
 
-        In the report, `orders` is the number of answers so far, and `requests` that of the things that await prices.
+        It is the same event as a desk's, but two fields differ in meaning. `orders` counts the exchange's answers so
+        far. `requests` counts what needs market data, such as open orders and margined positions.
         """
         return processed(
             derived_id(f"{self.name}/{cause}", "executor", self.seq),

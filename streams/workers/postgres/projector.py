@@ -49,7 +49,7 @@ class ProjectorService(WorkerService):
             projector = Projector(connection, self._kafka, allow_gaps=self._allow_gaps)
             self._health.running(SERVICE_NAME)
             log.info("projecting", extra={"source": projector.tables.source})
-            yield from (0 for _ in projector.batches())
+            yield from (0 for _ in projector.batches())  # no pause is needed, since each batch waits for records
 
 
 def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: bool) -> None:
@@ -139,10 +139,14 @@ class Projector:
                 if not message.value():
                     continue
                 topic = reader.topic_of(message)
+
+                # Each valid event on these topics has a book and a `seq`. A record without any is noted as a gap.
                 book_events = [event for event in events_of(message, topic) if event.book and event.seq]
                 if not book_events:
                     location = f"{topic}/{message.partition()}/{message.offset()}"
                     self.tables.add_gap(location, "this version of Quorum cannot read it")
+
+                # Only some types of event have a table, and each type is taken from one topic.
                 events += [event for event in book_events if READ_FROM.get(type(event)) == topic]
 
             self.tables.insert(events)

@@ -116,15 +116,8 @@ class Tables:
         """
         try:
             with self._connection.transaction():
-                for table, event_classes in TABLES.items():
-                    if rows := [self._row(event) for event in events if type(event) in event_classes]:
-                        # PostgreSQL cannot store a NUL, so it becomes the replacement character.
-                        rows_json = _NUL.sub(lambda match: match[1] or "\ufffd", msgspec.json.encode(rows).decode())
-                        self._connection.execute(_INSERT.format(Identifier("ml", table)), [rows_json])
-                if scored_predictions := [
-                    event.prediction for event in events if isinstance(event, accounting.OutcomeMeasured)
-                ]:
-                    self._connection.execute(_DELETE_REVISED, [self.source, scored_predictions])
+                self._insert_rows(events)
+                self._delete_revised_outcomes(events)
         except (psycopg.DataError, psycopg.errors.NotNullViolation, psycopg.errors.ProgramLimitExceeded) as error:
             # Halve the batch until the event that PostgreSQL refuses stands alone.
             if len(events) == 1:
@@ -132,6 +125,20 @@ class Tables:
             else:
                 self.insert(events[: len(events) // 2])
                 self.insert(events[len(events) // 2 :])
+
+    def _insert_rows(self, events: Sequence[Event]) -> None:
+        """Insert each event into the table for its type, with one statement for each table."""
+        for table, event_classes in TABLES.items():
+            rows = [self._row(event) for event in events if type(event) in event_classes]
+            if rows:
+                rows_json = _without_nul(msgspec.json.encode(rows).decode())
+                self._connection.execute(_INSERT.format(Identifier("ml", table)), [rows_json])
+
+    def _delete_revised_outcomes(self, events: Sequence[Event]) -> None:
+        """Delete all but the newest outcome of each prediction that these events score."""
+        scored_predictions = [event.prediction for event in events if isinstance(event, accounting.OutcomeMeasured)]
+        if scored_predictions:
+            self._connection.execute(_DELETE_REVISED, [self.source, scored_predictions])
 
     def _row(self, event: Event) -> dict[str, object]:
         """Return an event's values by column name. PostgreSQL ignores those for which the table has no column."""
@@ -176,6 +183,12 @@ class Tables:
             for (count,) in self._connection.execute(query.format(Identifier("ml", table)), [self.source])
         )
         return f"{self.source}: {', '.join(counts)}"
+
+
+def _without_nul(json_text: str) -> str:
+    """Return JSON in which each NUL, which PostgreSQL cannot store, has become the replacement character."""
+    # The pattern also matches an escaped backslash, as group 1, and leaves it: a `u0000` after it is plain text.
+    return _NUL.sub(lambda match: match[1] or "\ufffd", json_text)
 
 
 def project_run(connection: psycopg.Connection, folder: Path) -> str:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.placements import PlacementStarted
-from quorum.streams.workers.executor.missed_trades import MissedTrade, read_statement, records_of
+from quorum.streams.workers.executor.missed_trades import MissedTrade, missed_trade_events, read_statement
 from tests.support.agents.builders import BTC
 from tests.support.agents.executor.case import Case
 from tests.support.agents.executor.signing_topics import SigningTopics
@@ -48,7 +48,9 @@ def overnight(case: Case, price: int, *, forgets: str = "trades and orders") -> 
 
 
 def supply(case: Case, trade: MissedTrade) -> list[Event]:
-    records = records_of([trade], "book", case.account, case.venue, case.engine.clock, list(case.topics.read()))
+    records = missed_trade_events(
+        [trade], "book", case.account, case.venue, case.engine.clock, list(case.topics.read())
+    )
     case.fills += SigningTopics.signer.signed(records)
     return records
 

@@ -59,8 +59,10 @@ def book_adjustment(state: ExecutorState, instrument: TradedInstrument, event: P
         instrument.write_off_count += 1
         instrument.owner_holding -= event.quantity
 
-    # After an operator's write-off, whatever the book's placements still do is the owner's.
-    if instrument.pending_write_offs.pop(event.order, None):
+    # An operator's write-off hands the position to the account's owner. So the executor forgets its orders at the
+    # venue, and no change of the holding counts as a missing position or as a split any more.
+    write_off_request = instrument.pending_write_offs.pop(event.order, None)  # `event.order` is the request's id
+    if write_off_request:
         instrument.working_placements = {}
         instrument.ended_placements = {}
         instrument.shortfall = ZERO
@@ -88,11 +90,12 @@ def restate_after_action(instrument: TradedInstrument, action_id: str) -> None:
     instrument.share_change_tolerance = action.lot_size if instrument.position != ZERO else UNLIMITED
     instrument.share_count_status = "due"
 
-    # However they are rounded, the lots must not add up to more than the position.
+    # Each lot is converted to new shares and rounded up to the lot size, but their sum must not exceed the position.
     unassigned = abs(instrument.position)
     for lot in instrument.lots.values():
         lot.first_fill_price = new_level(lot.first_fill_price, action) or ZERO
-        lot.quantity = min(new_lots(lot.quantity, action), unassigned)
+        quantity_in_new_shares = new_lots(lot.quantity, action)
+        lot.quantity = min(quantity_in_new_shares, unassigned)
         unassigned -= lot.quantity
 
     # Orders that came after the action are in new shares already.

@@ -42,23 +42,29 @@ def update_entries(state: ExecutorState, instrument: TradedInstrument) -> None:
         # While its order at the venue may still trade, an entry can only be marked for canceling.
         if instrument.placements_of(entry):
             entry.cancel_reason = entry.cancel_reason or _why_withdrawn(state, instrument, entry)
-            continue
+        else:
+            _update_entry_not_at_venue(state, instrument, entry)
 
-        # An entry that has reached the venue is not sent again. A stop entry is accepted earlier, while it waits.
-        was_at_venue = entry.has_reached_venue if entry.request.is_stop_entry else entry.is_accepted
-        is_late = entry.send_deadline < state.now
-        if was_at_venue:
-            why_cut = NO_POWER if entry.lacks_buying_power else "the rest would exceed max_notional or the balance"
-            log.end_order(state, entry, OrderCanceled, entry.last_venue_reason or why_cut)
-        elif is_late and entry.lacks_buying_power and buying_power.will_grow(state.instruments.values(), state.now):
+
+def _update_entry_not_at_venue(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> None:
+    """End an entry without a working order at the venue if it may not be sent. Else watch a stop entry's trigger."""
+    # An entry that has reached the venue is not sent again, so its unfilled rest is canceled. Acceptance shows that it
+    # has, except for a stop entry, which the executor itself accepts while it waits for the trigger.
+    was_at_venue = entry.has_reached_venue if entry.request.is_stop_entry else entry.is_accepted
+    if was_at_venue:
+        # If the venue gave no reason for a rest, the entry was sent with less than its quantity.
+        why_smaller = NO_POWER if entry.lacks_buying_power else "the rest would exceed max_notional or the balance"
+        log.end_order(state, entry, OrderCanceled, entry.last_venue_reason or why_smaller)
+    elif entry.send_deadline < state.now:
+        if entry.lacks_buying_power and buying_power.will_grow(state.instruments.values(), state.now):
             log.end_order(state, entry, OrderCanceled, AWAITS_SALE)
-        elif is_late:
+        else:
             log.end_order(state, entry, OrderExpired)
-        elif rejection := why_rejected(state, instrument, entry):
-            log.end_order(state, entry, OrderRejected, rejection)
-        elif entry.request.is_stop_entry:
-            log.accept_order(state, entry)
-            instrument.watch_level(entry, entry.request.trigger_price or ZERO, state.now)
+    elif rejection := why_rejected(state, instrument, entry):
+        log.end_order(state, entry, OrderRejected, rejection)
+    elif entry.request.is_stop_entry:
+        log.accept_order(state, entry)
+        instrument.watch_level(entry, entry.request.trigger_price or ZERO, state.now)
 
 
 def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> str:
@@ -90,12 +96,13 @@ def entries_needing_stop(instrument: TradedInstrument) -> list[TrackedPlacement]
 def entries_blocking_close(instrument: TradedInstrument, *, are_stops_lifted: bool = False) -> list[TrackedPlacement]:
     """Return the entries to cancel before a stop or an exit, at a venue that forbids open buys and sells at once.
 
-    If the stops are lifted from the venue for an add, a stop counts only once it has triggered.
+    At such a venue, the position's stops are taken off for a few seconds to let an entry enlarge it. While
+    `are_stops_lifted` for that, a stop displaces the entry only once it has triggered.
     """
     if not instrument.market.is_one_sided:
         return []
 
-    # Beside an order of the account's owner, no entry stays.
+    # If the account's owner has an open order in the instrument, all entries are canceled.
     entries = [placement for placement in instrument.working_placements.values() if placement.order.role == "entry"]
     if instrument.owner_orders:
         return entries
@@ -152,6 +159,9 @@ def resting_entry_lookups(instruments: Iterable[TradedInstrument]) -> Iterator[V
 
 def _next_entry_call(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> Iterator[VenueCall]:
     """Yield the next step for an entry: a quote or the buying power that it needs, or its placement."""
+    # As a time, the entry's small arrival number is long past. So its calls are due at once, and the oldest entry wins.
+    due_at = entry.arrival_number
+
     # The limit on the day's loss needs a recent price for every open position. With many positions an older one must
     # do, or the first quote would be stale again before the last is read.
     with_position = {traded_id: traded for traded_id, traded in state.instruments.items() if traded.position != ZERO}
@@ -159,22 +169,22 @@ def _next_entry_call(state: ExecutorState, instrument: TradedInstrument, entry: 
     for traded_id, traded in with_position.items():
         can_be_quoted = traded.is_listed and not state.keeps_failing(ReadQuote, traded_id)
         if can_be_quoted and state.now - traded.quoted_at > max_quote_age_ns:
-            yield VenueCall(Priority.ENTER, ReadQuote(traded_id), entry.arrival_number)
+            yield VenueCall(Priority.ENTER, ReadQuote(traded_id), due_at)
             return
 
     price = instrument.fresh_price(entry.request.side, state.now)
     if price is None:
-        yield VenueCall(Priority.ENTER, ReadQuote(instrument.market.instrument), entry.arrival_number)
+        yield VenueCall(Priority.ENTER, ReadQuote(instrument.market.instrument), due_at)
         return
 
     cost = entry.remaining * worst_unit_notional(instrument.market, entry.request, price, PRICE_MARGIN)
     if buying_power.must_be_read(state, entry.request.side, cost):
-        yield VenueCall(Priority.ENTER, ReadHoldings(), entry.arrival_number)
+        yield VenueCall(Priority.ENTER, ReadHoldings(), due_at)
         return
 
     planned = plan_or_end_entry(state, instrument, entry, price)
     if planned:
-        yield VenueCall(Priority.ENTER, [planned], entry.arrival_number)
+        yield VenueCall(Priority.ENTER, [planned], due_at)
 
 
 def _must_wait(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> bool:

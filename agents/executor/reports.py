@@ -56,9 +56,10 @@ def schedule_repeat_cancel(state: ExecutorState, command: Cancel | Amend) -> Non
     if isinstance(command, Cancel):
         placement.cancels_sent += 1
 
-    # A cancel that met a rate limit or a busy venue is repeated soon. Otherwise the wait grows with its age.
-    was_throttled = 0 < state.times_throttled(Cancel, client_id) < URGENT_TRIES
-    repeat_at = state.now if was_throttled else state.next_poll_at(placement.changed_at)
+    # A cancel that met a rate limit or a busy venue is repeated soon, but only `URGENT_TRIES` times, since venues ban
+    # clients that never relent. Otherwise the wait grows with the time for which the cancel has been pending.
+    is_repeat_urgent = 0 < state.times_throttled(Cancel, client_id) < URGENT_TRIES
+    repeat_at = state.now if is_repeat_urgent else state.next_poll_at(placement.changed_at)
     placement.next_cancel_at = max(repeat_at, state.global_backoff.until) + NS_PER_S
 
 
@@ -100,16 +101,18 @@ def on_client_id(state: ExecutorState, instrument: TradedInstrument, venue_order
 
 def _record_missing(state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement) -> None:
     """Record that the venue does not know a placement, and have the position checked."""
-    # A stop that never arrived is a failure, unless that is counted already or another has taken its place.
-    # One that was open may have been canceled by someone else.
     order = placement.order
-    is_counted_or_harmless = placement.seems_rejected or placement.is_superseded
-    if placement.status == "sent" and order.role == "stop" and not is_counted_or_harmless:
-        order.failures += 1
-    instrument.has_outside_activity |= placement.status == "open" and order.role == "stop"
+    if order.role == "stop":
+        # A stop that never arrived is a failure, unless that is counted already or another has taken its place.
+        is_counted_or_harmless = placement.seems_rejected or placement.is_superseded
+        if placement.status == "sent" and not is_counted_or_harmless:
+            order.failures += 1
+        elif placement.status == "open":  # someone else may have canceled it
+            instrument.has_outside_activity = True
     log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
 
-    # A closing order that keeps getting lost lets the stop return, unless the stop can rest beside it.
+    # The position's stop was canceled to make room for a closing order. If that keeps getting lost, it is put off so
+    # that the stop can be placed again. There is no need for that if the venue lets the two overlap safely.
     can_stop_rest_beside = order.is_triggered and instrument.may_repeat_stop
     if order.undelivered_tries >= MAX_LOST_CLOSES and not can_stop_rest_beside:
         retries.let_stop_return(instrument, placement, state.now + RECONCILE_NS)
@@ -127,12 +130,17 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orde
         instrument.require_share_count()
     instrument.venue_open_orders = list(open_orders)
 
-    # Each of our orders counts as missing until it is met in the list below.
+    # Each of our orders is marked as missing and due for a lookup at once. Its report in the list then undoes that.
     for placement in instrument.working_placements.values():
         if _must_show_as_open(instrument.market, placement, state.command_sent_at):
             placement.next_lookup_at = 0
             placement.absent_from_open_orders_since = placement.absent_from_open_orders_since or state.now
+    _apply_open_orders(state, instrument, open_orders)
+    _record_untraceable_orders(state, instrument)
 
+
+def _apply_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orders: Sequence[OrderReport]) -> None:
+    """Update our placements from the venue's list of open orders, and record the orders in it that we do not track."""
     # An open order is one that we track, one of the book's that the log lacks, or someone else's.
     missing_from_log = []
     unrecognized = []
@@ -153,7 +161,6 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orde
     if missing_from_log != instrument.orders_missing_from_log:
         instrument.orders_missing_from_log = missing_from_log
         _recheck_position(state, instrument)
-    _record_untraceable_orders(state, instrument)
 
 
 def _record_untraceable_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
@@ -183,8 +190,9 @@ def _placement_of_report(instrument: TradedInstrument, report: OrderReport) -> T
 
 
 def _store_owner_orders(instrument: TradedInstrument, unrecognized: list[OrderReport]) -> None:
-    """Store which of the open orders without an id of the book's are the account owner's."""
-    # That is all but the stops attached to our entries. Until the fill is booked, only side and trigger identify those.
+    """Store the account owner's open orders, given all those whose client id is not one of the book's."""
+    # A stop that was attached to one of our entries may have an id that the broker chose. Until the entry's fill is
+    # booked, only its side and trigger show that it is ours. All other orders are the owner's.
     placements = (*instrument.working_placements.values(), *instrument.ended_placements.values())
     attached_stops = (placement.params.attached for placement in placements if placement.params.stop_id)
     ours = {(stop.side, stop.trigger_price) for stop in attached_stops}
@@ -240,18 +248,11 @@ def _apply_report(
     min_filled = placement.booked_quantity if report.is_estimate else placement.reported_filled
     placement.reported_filled = max(min_filled, report.filled)
 
-    # A placement that has lasted for a minute clears its order's failures. One that ends sooner may count as one.
+    # A placement that stays open for a minute shows that its order works, and so clears the order's failures. One that
+    # ends sooner may count as a failure.
     is_young = state.now - placement.params.send_by < NS_PER_MIN
     if report.status == "open":
-        log.advance_placement(state, placement, "seen_open", report.venue_order)
-        if report.is_inactive:
-            _report_inactive(state, placement.order)
-
-        # A stop from an outage of the log may have been logged with a guessed quantity, and protect less than that.
-        if 0 < report.quantity < placement.params.quantity and placement.order.matches_unlogged_id(report.id):
-            log.advance_placement(state, placement, "cancel")
-        is_resting = placement.status == "open" and not placement.is_immediate
-        placement.next_lookup_at = NEVER if is_resting else state.next_poll_at(placement.changed_at)
+        _apply_open_report(state, placement, report)
         if not is_young:
             placement.order.failures = 0
         return
@@ -261,6 +262,22 @@ def _apply_report(
     default_reason = "" if report.status == "filled" else f"{report.status} at the venue"
     log.advance_placement(state, placement, "seen_ended", report.venue_order, report.reason or default_reason)
     placement.next_lookup_at = state.next_poll_at(placement.changed_at) if report.is_estimate else NEVER
+
+
+def _apply_open_report(state: ExecutorState, placement: TrackedPlacement, report: OrderReport) -> None:
+    """Record that the venue reports a placement as open, and decide when to look it up again."""
+    log.advance_placement(state, placement, "seen_open", report.venue_order)
+    if report.is_inactive:
+        _report_inactive(state, placement.order)
+
+    # A stop from an outage of the log may have been logged with a guessed quantity, and protect less than that.
+    is_smaller_than_logged = 0 < report.quantity < placement.params.quantity
+    if is_smaller_than_logged and placement.order.matches_unlogged_id(report.id):
+        log.advance_placement(state, placement, "cancel")
+
+    # The regular lists of open orders show when a resting order ends. Any other is about to end, and is polled.
+    is_resting = placement.status == "open" and not placement.is_immediate
+    placement.next_lookup_at = NEVER if is_resting else state.next_poll_at(placement.changed_at)
 
 
 def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
@@ -293,12 +310,23 @@ def _track_stop_changes(
     # Where stops can be amended, a change comes from our own amendment, or else from someone else.
     if not (report.trigger_price and instrument.market.amends_stops):
         return
-    reported = (report.quantity, report.trigger_price)
-    amendment = placement.pending_amendment
-    has_taken_effect = amendment is not None and reported == (amendment.quantity, amendment.trigger_price)
     if placement.status == "open":
-        instrument.has_outside_activity |= reported != (sent.quantity, sent.trigger_price)
-    elif placement.status == "canceling" and amendment and has_taken_effect and amendment.order.is_wanted:
+        instrument.has_outside_activity |= (report.quantity, report.trigger_price) != (
+            sent.quantity,
+            sent.trigger_price,
+        )
+    elif placement.status == "canceling":  # a stop has this status while it is being amended, too
+        _confirm_amendment(state, placement, report)
+
+
+def _confirm_amendment(state: ExecutorState, placement: TrackedPlacement, report: OrderReport) -> None:
+    """Log a stop's pending amendment as done if the venue's report shows it, and the book still wants that stop."""
+    amendment = placement.pending_amendment
+    if amendment is None:
+        return
+
+    has_taken_effect = (report.quantity, report.trigger_price) == (amendment.quantity, amendment.trigger_price)
+    if has_taken_effect and amendment.order.is_wanted:
         log.advance_placement(
             state,
             placement,

@@ -70,19 +70,25 @@ def on_holdings(state: ExecutorState, instrument: TradedInstrument) -> None:
         placement.status == "sent" or placement.reported_filled > placement.booked_quantity
         for placement in instrument.working_placements.values()
     )
-    is_count_due = instrument.share_count_status == "due"
-    if is_count_due and suggests_split(instrument) and not may_have_traded:
-        instrument.share_count_status = "differs"
-        state.next_reconcile_at = min(state.next_reconcile_at, state.now)
-    elif is_count_due or not suggests_split(instrument):
+    if not suggests_split(instrument):
         instrument.share_count_status = "agrees"
+    elif instrument.share_count_status == "due":
+        if may_have_traded:  # a fill that is not booked yet may explain the difference
+            instrument.share_count_status = "agrees"
+        else:
+            instrument.share_count_status = "differs"
+            state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
 
 def update_status(instrument: TradedInstrument, now: int) -> None:
-    """Lift a halt if the share count now agrees, and ask for a new count before an order that waited for the open."""
+    """Update whether the broker's share count agrees with the book's, or must be read again to rule out a split."""
     if instrument.share_count_status == "differs" and not suggests_split(instrument):
-        instrument.share_count_status = "agrees"
-    if any(instrument.shares_counted_at < order.request.place_from <= now for order in instrument.orders.values()):
+        instrument.share_count_status = "agrees"  # this lifts the halt
+
+    # An order may have waited for the market's open, and a split may have taken effect since the last count.
+    send_times = (order.request.place_from for order in instrument.orders.values())
+    has_order_become_due = any(instrument.shares_counted_at < send_at <= now for send_at in send_times)
+    if has_order_become_due:
         instrument.require_share_count()
 
 

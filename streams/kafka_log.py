@@ -67,12 +67,14 @@ class KafkaLog(EventLog):
         self.address = kafka.address
 
     def deployment(self) -> str:
+        """Return the unique name of this cluster and namespace."""
         return deployment(self.kafka)
 
     def why_failed(self, service: str, error: BaseException) -> str:
         return explain_failure(self.kafka, service, error)
 
     def hazards(self) -> list[str]:
+        """Return a sentence for each topic setting that can lose records, with its remedy."""
         return check_topics(self.kafka).lines()
 
     def admit(self, books: Sequence[str]) -> None:
@@ -85,7 +87,8 @@ class KafkaLog(EventLog):
 
         # A book that has run may go on: refusing it would leave its positions without their exits.
         for book in books:
-            if book not in newest_checkpoint(self.kafka, partition_of(book)).seqs:
+            has_journal = book in newest_checkpoint(self.kafka, partition_of(book)).seqs
+            if not has_journal:
                 findings.refuse(f"the new book {book}")
 
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> KafkaPublisher:
@@ -127,20 +130,24 @@ class KafkaLog(EventLog):
         return CommandOutcome(blocked_reason=why_commands_wait(self.kafka))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
+        """Yield a book's events on a topic, partition by partition, oldest first."""
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
             for message in read_partition(self.kafka, *partition_id, 0):
                 yield from _events_in([message], topic, book)
 
     def inputs(self) -> Iterator[RawRecord]:
+        """Yield the records of the input topics that name a book (`ADDRESSED`): fills, commands, verdicts, targets."""
         bounds = bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED))
         for (topic, partition), (start, end) in bounds.items():
             for message in read_partition(self.kafka, topic, partition, start, end, known_end=end):
                 yield RawRecord(topic, partition, message.offset() or 0, _written_ms(message), message.value())
 
     def inputs_read(self, book: str) -> dict[PartitionId, int]:
+        """Return the next offset that a book's sequencer reads in each input partition, as of its last checkpoint."""
         return newest_checkpoint(self.kafka, partition_of(book)).by_partition()
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
+        """Yield a book's events on a topic in blocks, each partition's newest first; all events without `book`."""
         for partition_id in self._check_reachable(_partitions_to_read(self.kafka, topic, book)):
             for block in read_blocks_backwards(self.kafka, *partition_id):
                 yield _events_in(block, topic, book)
@@ -188,6 +195,10 @@ class KafkaLog(EventLog):
                 return
 
     def journal(self, book: str, runner: BookRunner | None = None) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches.
+
+        If a `runner` is given, it is first restored from the newest snapshot, and the journal is read from there on.
+        """
         start = 0 if runner is None else restore(self.kafka, partition_of(book), {book: runner})[book]
         return read_journal(self.kafka, book, start)
 
@@ -225,6 +236,7 @@ class KafkaLog(EventLog):
         return KafkaFollower(self.kafka, history_s)
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
+        """Return a book's orders followed by the venue's answers, and the inconsistencies that are not yet reported."""
         executor_history = history(self.kafka, book)
         return executor_history.events, list(executor_history.unreported)
 

@@ -26,7 +26,10 @@ class RehearsalStrategy:
         """The bars of the present moment, which the strategy has yet to see."""
 
     def follow(self, record: Event) -> Iterable[Event]:
-        """Apply the next journal record to the replica, and return the risk file's answers."""
+        """Apply the next journal record to the replica of the desk, and return the risk file's answers to it.
+
+        Market data gets no answer here. The bars that it closes are collected for the next call of `answer`.
+        """
         events = step(self.desk, record)
         if type(record) not in MARKET_EVENTS:
             return self.host.follow(record, events)

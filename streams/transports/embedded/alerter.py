@@ -29,6 +29,7 @@ class EmbeddedAlerter(Alerting):
         self._store = event_log.store
 
     def _open_outbox(self) -> Outbox:
+        """Return the outbox as restored from the notices in the log."""
         return Outbox(self._dispatch.routes, self._store_changes, self._event_log.events(NOTICES, ""))
 
     def _store_changes(self, changes: Sequence[Change]) -> None:
@@ -42,14 +43,17 @@ class EmbeddedAlerter(Alerting):
         store = self._store
         now = time.time_ns()
 
-        # A row up to its topic's scanned position is history, and causes no notice. The outbox has the last run's
-        # positions; a first run goes back `FIRST_SCAN_NS`. Equity marks are read from further back, as history.
-        start_positions = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
-        scanned_positions = {
-            topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED
-        } | outbox.offsets
-        equity_marks_start = min(scanned_positions[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
-        cursor = Cursor(store, start_positions | scanned_positions | {PORTFOLIO: equity_marks_start})
+        # Rows up to a topic's scanned position are history, and cause no notice. The outbox has the positions that the
+        # last run reached. A first run reports what has happened within `FIRST_SCAN_NS`.
+        first_run_positions = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED}
+        scanned_positions = first_run_positions | outbox.offsets
+
+        # The other topics are read from their beginning, except the journal, of which only new records matter. Equity
+        # marks are read from further back than they are reported, to measure recent losses.
+        start_positions = dict.fromkeys(READ, 0) | scanned_positions
+        start_positions[JOURNAL] = store.position_before(JOURNAL)
+        start_positions[PORTFOLIO] = min(scanned_positions[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
+        cursor = Cursor(store, start_positions)
 
         while True:
             for row in chain.from_iterable(cursor.catch_up()):

@@ -113,10 +113,14 @@ class EmbeddedArchiver(WorkerService):
         if not self._segment_end or self._segment_end.position < first:
             self._segment_end = self._archived.row_after_bytes(first, SEGMENT_BYTES)
         last_row = self._segment_end
-        if not last_row or last_row.written_at > self._clock() - RECENT_NS or last_row.position >= first_needed:
+        if not last_row:  # the log has too few rows for another segment
+            return False
+        is_recent = last_row.written_at > self._clock() - RECENT_NS
+        if is_recent or last_row.position >= first_needed:
             return False
 
-        EmbeddedWatcher.save(self._store)  # the overview is cached while its rows are still in SQLite
+        # The cached overview of the book's state is updated first, so that no viewer has to read archived rows.
+        EmbeddedWatcher.save(self._store)
         self._archived.add_segment(write_in_child(self._store, first, last_row.position))
         return True
 

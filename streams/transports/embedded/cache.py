@@ -63,6 +63,7 @@ class Cache:
 
         class Unpickler(pickle.Unpickler):
             def find_class(self, module: str, name: str) -> object:
+                """Return the class that the pickle names; for `Shelf`, a constructor that looks in `folder`."""
                 loaded_class = super().find_class(module, name)
                 return (lambda file, count: Shelf(folder / file, count)) if loaded_class is Shelf else loaded_class
 
@@ -95,8 +96,10 @@ class _CompressingWriter:
         self._data = bytearray()
 
     def write(self, frame: bytes) -> None:
+        """Compress one frame of the pickle, after letting the desk's thread run if it has work."""
         give_way()
         self._data += self._compressor.compress(frame)
 
     def finish(self) -> bytes:
+        """End the compression, and return all compressed bytes."""
         return bytes(self._data) + self._compressor.flush()

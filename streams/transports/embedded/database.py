@@ -83,7 +83,7 @@ class Database:
         """Return a named piece of metadata about the log, or None if it is not set.
 
         Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
-        `is_running` stays true after a crash, and `command` continues the book.
+        `is_running` stays true after a crash, and `command` is the command line that starts the book again.
         """
         return next((value for (value,) in self.query("SELECT value FROM facts WHERE name = ?", name)), None)
 
@@ -160,5 +160,6 @@ class Database:
 
 
 def _close_all(connections: list[sqlite3.Connection]) -> None:
+    """Close the connections, and empty the list."""
     while connections:
         connections.pop().close()

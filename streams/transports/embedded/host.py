@@ -192,7 +192,11 @@ class TradingState:
         """
         halt_events = self._halt_events
         self._halt_events = []
-        return self.account.release(max(now, self.account.now)) if self._is_account_working else halt_events
+        if not self._is_account_working:
+            return halt_events
+
+        # The account goes by the time of its last journal record, which may be ahead of `now`.
+        return self.account.release(max(now, self.account.now))
 
     @property
     def due(self) -> int:
@@ -347,13 +351,12 @@ class EmbeddedRunner(WorkerService):
 
         # 2. A clock event follows each second, and when the desk's deadline has come. It makes the desk decide, so it
         # waits until no older inputs are left.
-        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE_ROWS
+        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE_ROWS  # a full page means that more may wait
+        last_record_at = self._numbering.last_times.get(self._book_name, 0)
+        has_new_deadline_passed = last_record_at < self.trading.desk.due <= now
         if has_backlog:
             self.inbox.wake.set()
-        elif (
-            now >= self._next_clock_event_at
-            or self._numbering.last_times.get(self._book_name, 0) < self.trading.desk.due <= now
-        ):
+        elif now >= self._next_clock_event_at or has_new_deadline_passed:
             self._next_clock_event_at = now - now % TICK_NS + TICK_NS
             if self._settings:
                 self._numbering.append_clock(self._book_name, now, records)
@@ -369,7 +372,7 @@ class EmbeddedRunner(WorkerService):
 
         # 4. The paper account's fills are inputs too, and so the desk sees them in the same turn.
         if fills := self.trading.answers(now):
-            # The time stands for the offset, which must differ between them.
+            # Each input needs an offset of its own. These come from no partition, so it is made up from the time.
             fill_inputs = [local_record(PAPER_FILLS, fill, 0, now + index) for index, fill in enumerate(fills)]
             records, refused = self._sequence(fill_inputs, now)
             to_store += [(PAPER_FILLS, fill) for fill in fills] + self._process_records(records, refused, now)
@@ -388,7 +391,7 @@ class EmbeddedRunner(WorkerService):
         desk = self.trading.desk
         is_urgent = needs_answer or desk.failure or desk.awaits_strategy
         can_wait = all(topic in _NON_URGENT_TOPICS for topic, _ in to_store) and not is_urgent
-        if may_hold and can_wait and not self.inbox.is_awaited:
+        if may_hold and can_wait and not self.inbox.is_awaited:  # a sender may be waiting for its input's commit
             return
         self._commit(now)
         self._apply_settings_to_intake()

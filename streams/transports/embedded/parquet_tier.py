@@ -89,9 +89,10 @@ class Lake:
         store = self.store_at(location) if location else self.local
         store.put(name, data)
         if isinstance(store, FolderStore):
-            # A new folder is durable only once its parent is synced. Those in `name` may be new, and so may the
-            # store's own, which ends in BOOK/LAKE_ID.
-            for folder in Path(store.where, name).parents[: name.count("/") + 3]:
+            # A new file or folder is durable only once its parent is synced. The folders in `name` may be new, and so
+            # may the last two of the store's own path, BOOK/LAKE_ID. Their parent is the third that is added here.
+            folder_count = name.count("/") + 3
+            for folder in Path(store.where, name).parents[:folder_count]:
                 sync(folder)
 
 
@@ -106,7 +107,10 @@ class ParquetTier:
 
     @contextmanager
     def owned(self) -> Iterator[None]:
-        """Keep `ends` in memory during the block. The process that owns the log may, because only it changes them."""
+        """Cache the result of `ends`, the positions up to which each topic is archived, during the block.
+
+        Only the process that owns the log may do this: it is the only one that archives, so its cache stays right.
+        """
         self._cached_ends = self.ends()
         try:
             yield
@@ -205,7 +209,8 @@ class ParquetTier:
     def ends(self) -> dict[str, int]:
         """Return, by topic, the position up to which rows are read from Parquet files and not from SQLite.
 
-        It grows before rows are deleted. So a query has missed no later row if this is called after it.
+        The archiver raises these positions before it deletes rows from SQLite. So a reader that queries SQLite first
+        and calls this afterwards knows that no row above them was deleted during its query.
         """
         return (
             json.loads(self._database.metadata("archived") or "{}") if self._cached_ends is None else self._cached_ends

@@ -81,11 +81,10 @@ class EmbeddedWorker:
         registry = self._registry
         clock = self._clock
         registry.load()
+        asks_models = attrgetter("asked")  # the gateway runs only while the book has models to ask
         services: dict[str, Callable[[], WorkerService]] = {
             "registry": lambda: registry,
-            "gateway": lambda: ServiceForBooks(
-                registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)
-            ),
+            "gateway": lambda: ServiceForBooks(registry, asks_models, partial(EmbeddedGateway, self._log, clock)),
             "strategy": lambda: self._strategy,
             **extra_services,
         }

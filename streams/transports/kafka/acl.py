@@ -110,7 +110,9 @@ def change(kafka: Kafka, differences: Differences) -> None:
 
     def confirm_all(answers: Iterable[Future[Any]]) -> None:
         for answer in answers:
-            cluster.confirm("change an access rule", answer, CLUSTER_AUTHORIZATION_FAILED=_not_administrator(kafka))
+            cluster.confirm(
+                "change an access rule", answer, CLUSTER_AUTHORIZATION_FAILED=_not_administrator_message(kafka)
+            )
 
     def is_applied() -> bool:
         current = set(_current_rules(kafka))
@@ -191,7 +193,7 @@ def _current_rules(kafka: Kafka) -> list[AclBinding]:
         )
         # The client returns an empty list if the brokers refuse to answer.
         if AclOperation.DESCRIBE not in (described.result().authorized_operations or ()):
-            raise KafkaError(_not_administrator(kafka))
+            raise KafkaError(_not_administrator_message(kafka))
         if not _settings(kafka)["authorizer.class.name"].value:
             raise KafkaError(f"Kafka at {kafka.bootstrap} has no authorizer; set authorizer.class.name on its brokers")
         return list(cluster.admin.describe_acls(_ALL_RULES, request_timeout=REQUEST_TIMEOUT_S).result())
@@ -217,7 +219,8 @@ def _filter_for(rule: AclBinding) -> AclBindingFilter:
     return AclBindingFilter(*resource, rule.principal, rule.host, rule.operation, rule.permission_type)
 
 
-def _not_administrator(kafka: Kafka) -> str:
+def _not_administrator_message(kafka: Kafka) -> str:
+    """Return the error message for a user who may not read or change the cluster's ACLs."""
     user = f"user {kafka.username!r}" if kafka.username else "this user"
     return f"{user} is not an administrator of Kafka at {kafka.bootstrap}; set QUORUM_KAFKA_USERNAME to one"
 
@@ -258,7 +261,10 @@ def command_lines(rules: list[AclBinding]) -> Iterator[str]:
     """Yield kafka-acls.sh commands that add these ACLs, one per user, operation and resource type."""
 
     def shared_options(rule: AclBinding) -> tuple[str, ...]:
-        """Return the options that a command has once, and last the one before each resource, such as `--topic`."""
+        """Return the options that rules must have in common to fit into one command.
+
+        The last one, such as `--topic`, is the kind of resource. The command repeats it before each resource's name.
+        """
         right = right_of(rule)
         options = ["--allow-principal", rule.principal, "--operation", operation_name(right.operation)]
         if rule.resource_pattern_type == ResourcePatternType.PREFIXED:

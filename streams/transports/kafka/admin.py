@@ -125,7 +125,7 @@ def _confirm_topic_change(kafka: Kafka, cluster: Cluster, verb: str, name: str, 
     KafkaError with its remedy.
     """
     not_permitted = missing_rights_message(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
-    message_by_error = {
+    message_by_error = {  # an empty message marks an error as harmless
         "TOPIC_AUTHORIZATION_FAILED": not_permitted,
         "TOPIC_ALREADY_EXISTS": "",
         "UNKNOWN_TOPIC_OR_PART": "",

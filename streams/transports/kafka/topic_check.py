@@ -124,7 +124,8 @@ def _is_unused(kafka: Kafka) -> bool:
     """Return whether the journal is known to be empty, so that no book has ever run here."""
     try:
         return not any(end for _, end in bounds_of(kafka, partitions_of([JOURNAL])).values())
-    except KafkaError:  # a feed may not see the journal, and stops need its prices
+    except KafkaError:
+        # A feed's user may lack the right to see the journal. The feed must start anyway: stops depend on its prices.
         return False
 
 

@@ -73,7 +73,7 @@ class Alerting(WorkerService):
 
     @abstractmethod
     def _open_outbox(self) -> Outbox:
-        """Become the only writer of `notices`, and return the outbox that they describe."""
+        """Become the only writer of the topic `notices`, and return the outbox as restored from that topic."""
 
     @abstractmethod
     def _scan(self, outbox: Outbox) -> Generator[bool]:
@@ -220,6 +220,7 @@ def _listener_problems(listeners: dict[str, ChatListener]) -> Iterator[OpenProbl
 
 
 def _ping(url: str) -> None:
+    """Send one heartbeat to the outside monitor. A failure is only logged."""
     try:
         request(url)
     except DeliveryError as error:

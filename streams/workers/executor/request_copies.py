@@ -21,6 +21,7 @@ class Copier:
     """Collects the order requests for one venue that have not yet been copied to topic `fills`."""
 
     def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
+        """Start with an empty queue. `copied` has the ids of the requests that already have a copy."""
         self._venue = venue
         self._known_ids = set(copied)
         self._uncopied: list[Request] = []
@@ -81,6 +82,10 @@ def recover(
 
 
 def _event_about[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:
-    """Return an event about a request. Its id has the time, since a new secret needs new copies."""
+    """Return an event of type `kind` that is caused by a request.
+
+    Its id depends on `now`, so that the same request can be copied again. That is needed when the executor's signing
+    secret has changed, because a copy counts only with a valid signature.
+    """
     fields |= {"key": request.instrument, "cause": request.id}
     return derived_event(kind, request.id, kind.__name__, now, book=request.book, at=now, **fields)

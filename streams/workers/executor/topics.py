@@ -82,17 +82,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
 
     # The sequencer's checkpoint is read before the topics' ends, so that it is ahead of them only after a loss.
     checkpoint = newest_checkpoint(kafka, partition)
-    journaled_offset = checkpoint.fills_read(partition)
-    reached = {(ORDERS, partition): 0, (FILLS, partition): journaled_offset}
-    for (topic, _), (start, end) in bounds_of(kafka, reached, reached=reached).items():
-        if start > 0:
-            raise KafkaError(
-                f"topic {topic} has lost its first {start:,} offsets; restore it with `quorum ops lake restore`"
-            )
-        if topic == FILLS and end < journaled_offset:
-            raise KafkaError(
-                f"topic {FILLS} ends at offset {end:,}, but the journal has read {journaled_offset:,}; {REMEDY}"
-            )
+    _require_untruncated_topics(kafka, partition, checkpoint.fills_read(partition))
 
     # Fills are read first, so that none answers an order that is not read.
     await_commits(kafka, FILLS, partition)
@@ -100,7 +90,8 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     order_messages = list(read_partition(kafka, ORDERS, partition, 0))
     requests = list(_decode_requests(order_messages, book))
 
-    # A recreated topic can have plausible offsets, so also look for records that the journal has copied from it.
+    # A recreated topic can have plausible offsets. So the checkpoint has *landmarks*, the ids of a few records that the
+    # journal has copied from `fills`, and those must still be there.
     expected_ids = checkpoint.landmarks.get(book, ())
     if requests and not fills and not expected_ids:  # a book's first executor, or a journal that has no landmarks
         expected_ids = _newest_placement(kafka, book, requests[0].seq, checkpoint.seqs.get(book, 0))
@@ -109,6 +100,23 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
 
     orders_end = cast("int", order_messages[-1].offset()) + 1 if order_messages else 0
     return history_of(requests, fills, orders_end, time.time_ns(), signer)
+
+
+def _require_untruncated_topics(kafka: Kafka, partition: int, journaled_offset: int) -> None:
+    """Raise KafkaError if `orders` or `fills` has lost its first records in a partition, or `fills` its last ones.
+
+    `journaled_offset` is how far the sequencer has read `fills`, which must therefore be at least that long.
+    """
+    minimum_ends = {(ORDERS, partition): 0, (FILLS, partition): journaled_offset}
+    for (topic, _), (start, end) in bounds_of(kafka, minimum_ends, reached=minimum_ends).items():
+        if start > 0:
+            raise KafkaError(
+                f"topic {topic} has lost its first {start:,} offsets; restore it with `quorum ops lake restore`"
+            )
+        if topic == FILLS and end < journaled_offset:
+            raise KafkaError(
+                f"topic {FILLS} ends at offset {end:,}, but the journal has read {journaled_offset:,}; {REMEDY}"
+            )
 
 
 def _newest_placement(kafka: Kafka, book: str, after_seq: int, last_seq: int) -> Landmarks:
@@ -185,6 +193,7 @@ def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bo
 
 
 def _orphan_report(orphan: PlacementStarted) -> DifferenceFound:
+    """Return the report of a placement that belongs to no open order. Its id is the same at every restart."""
     text = as_name(f"{FILLS} has a placement that belongs to no open order on {ORDERS}: {orphan.id}")
     fields = {"key": orphan.key, "about": "order", "text": text, "advice": f"First {REMEDY}."}
     return derived_event(DifferenceFound, orphan.id, "history", 0, book=orphan.book, at=time.time_ns(), **fields)
@@ -210,6 +219,7 @@ def require_current_secret(kafka: Kafka, book: str, venue: str, secret: str) -> 
 
 
 def _belongs(event: Event, topic: str, book: str) -> bool:
+    """Return whether an event is of this book, and of a type that belongs on this topic."""
     return event.book == book and TOPIC_OF[type(event)] == topic
 
 
@@ -247,7 +257,8 @@ class KafkaOrders:
         if any(request.id in self._orphaned for request in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
 
-        # A new request that arrives after a later one could miss a stock split.
+        # A stock split adjusts only the requests before it. So if a new request arrives behind one that the desk
+        # decided later, the history must be read again, which puts them in order.
         if self._copier:
             for request in requests:
                 if request.observed_at < self._decided_at and self._copier.is_new(request):
@@ -275,9 +286,8 @@ class FencedLog:
     def read(self) -> list[Event]:
         """Return the book's verified orders and fills, and report any problem with them that is new."""
         order_history = history(self._kafka, self._book, self._signer)
-        self._history = order_history._replace(
-            events=[], requests=(), copied=frozenset()
-        )  # these grow with the book's age
+        # The fields that grow with the book's age are not kept in memory.
+        self._history = order_history._replace(events=[], requests=(), copied=frozenset())
         self._copier = order_history.copier(self._venue)
         if order_history.unreported:
             self.append(order_history.unreported)  # halts the book
@@ -288,6 +298,7 @@ class FencedLog:
         return KafkaOrders(self._kafka, self._book, self._history, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:
+        """Commit the executor's events to `fills`. Raises KafkaException once another executor has taken over."""
         self._commit_with_copies(events, events[0].observed_at)
         metrics.executed(events)
 
@@ -297,12 +308,16 @@ class FencedLog:
         self._commit(EXECUTORS, 0, [report])
 
     def _commit_with_copies(self, events: Sequence[Event], now: int) -> None:
-        """Write the new copies and then `events`. They share a transaction, so a copy delays no order."""
+        """Sign and commit to `fills` the backup copies of the requests that have none yet, and then `events`.
+
+        Up to `MAX_RECORDS` records share a transaction, so that a copy delays no order.
+        """
         records = self._signer.signed([*self._copier.take_copies(now), *events])
         for start in range(0, len(records), MAX_RECORDS):
             self._commit(FILLS, partition_of(self._book), records[start : start + MAX_RECORDS])
 
     def _commit(self, topic: str, partition: int, events: Sequence[Event]) -> None:
+        """Write events to a partition in one transaction."""
         with transaction(self._producer) as producer:
             for event in events:
                 produce(producer, self._kafka.name(topic), event, partition)

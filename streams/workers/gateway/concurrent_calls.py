@@ -182,9 +182,10 @@ class ConcurrentCalls:
         if limits.circuit is not None:
             limits.circuit.record_result(request.id, worked, self._clock(), why)
         if limits.answer_circuit is not None:
-            limits.answer_circuit.record_result(request.id, _is_vote(verdict), self._clock(), why)
+            limits.answer_circuit.record_result(request.id, _is_usable_answer(verdict), self._clock(), why)
 
     def _fail(self, request: VerdictRequested, reason: Literal["timeout", "unavailable"], detail: str) -> None:
+        """Queue a failure as the verdict of a request that was never sent to its model."""
         self._ready_verdicts.append(failed(request, reason, latency_ms(request, self._clock()), detail))
 
     def _start_waiting_calls(self, model: _ModelQueue) -> None:
@@ -213,6 +214,7 @@ class ConcurrentCalls:
         threading.Thread(target=self._call, args=(model.voter, request), daemon=True).start()
 
     def _call(self, voter: Voter, request: VerdictRequested) -> None:
+        """Ask a voter, on the call's own thread, and queue the result for the thread that calls `answers`."""
         self._results.put(self._ask_voter(voter, request))
 
     def _ask_voter(self, voter: Voter, request: VerdictRequested) -> _CallResult:
@@ -238,14 +240,22 @@ class ConcurrentCalls:
 
 def _provider_works(verdict: Verdict) -> bool | None:
     """Return whether a verdict shows that its provider works; None if it shows neither."""
+    # Any reply of the model shows that it works, even a refusal or one that cannot be parsed.
     if not isinstance(verdict, VerdictFailed) or is_answer(verdict):
         return True
-    return False if verdict.reason in {"timeout", "unavailable"} else None
+    if verdict.reason in {"timeout", "unavailable"}:
+        return False
+    return None  # such as an exhausted budget, which says nothing about the provider
 
 
-def _is_vote(verdict: Verdict) -> bool | None:
-    """Return whether the model's answer is a vote; None if it gave no answer."""
-    return not isinstance(verdict, VerdictFailed) if is_answer(verdict) else None
+def _is_usable_answer(verdict: Verdict) -> bool | None:
+    """Return whether the model's reply can be counted in a vote; None if it did not reply, as after a timeout.
+
+    A refusal, or a reply that cannot be parsed, cannot be counted.
+    """
+    if not is_answer(verdict):
+        return None
+    return not isinstance(verdict, VerdictFailed)
 
 
 def _why_unsendable(limits: ModelLimits, request: VerdictRequested, now: int) -> str:

@@ -19,7 +19,7 @@ class DocumentSearch:
     """
 
     def __init__(self, books: Sequence[Book], clock: Callable[[], int]) -> None:
-        """Begin to load the models. If that fails, the first search says why."""
+        """Begin to load the books' embedding models in the background. If that fails, the first search says why."""
         self._books = {book.name: book for book in books if book.retrieves}
         self._clock = clock
         self._pool = ThreadPoolExecutor(1, "documents")
@@ -59,5 +59,6 @@ class DocumentSearch:
 
 
 def _load_embedding_model(book: Book) -> None:
+    """Load the embedding model of a book's documents, so that the first search does not have to wait for that."""
     if library := library_of(book):
         embeddings.embedder(library.model)

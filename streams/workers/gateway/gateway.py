@@ -96,12 +96,14 @@ class KafkaGateway(WorkerService):
         health: Health | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """`books` are all known books; `worker` is a stable name that keeps its partitions over a restart.
+        """Create the gateway for `books`, which are all known books. It connects in `turns`.
 
-        `voters` returns a book's offline voters, `outside` its other models.
+        `worker` is a stable name by which it keeps its partitions over a restart. `voters` returns a book's offline
+        voters, and `outside` builds the clients of its other models, which are called through an API.
 
-        With `rehearsal`, even an empty one, the gateway runs on the archive's time: it answers as a replay does, with
-        the latency from the recording or the book. Deadlines do not apply, and no outside model is called.
+        `rehearsal` has the recorded verdicts for a run on historical data. With it, even if it is empty, the gateway
+        answers as a replay does, with the latency from the recording or from the book's settings. Deadlines then do not
+        apply, and no API is called.
         """
         self._kafka = kafka
         self._worker = worker
@@ -220,6 +222,7 @@ class KafkaGateway(WorkerService):
         return replay.answer(request)
 
     def _publish(self, events: Sequence[Event]) -> None:
+        """Publish events, and wait for their delivery. The publisher exists only once `turns` has begun."""
         self._publisher.publish(events)
 
     def _finish(self, request_id: str) -> None:
@@ -228,6 +231,7 @@ class KafkaGateway(WorkerService):
             self._offset_tracker.done(*position, request_id)
 
     def _why_not_ready(self) -> str:
+        """Return why the gateway cannot call models yet, for the health check; an empty string if it can."""
         opening = self._call_logs.opening
         return f"still reading what the models of partitions {opening} have spent" if opening else ""
 
@@ -250,11 +254,13 @@ class KafkaGateway(WorkerService):
             self._committed_offsets |= new_offsets
 
     def _on_assign(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        """Take over partitions, and begin to read their earlier model calls, which count towards the books' budgets."""
         assigned = [topic_partition.partition for topic_partition in partitions]
         self._assigned_partitions.update(assigned)
         self._call_logs.open(assigned)
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
+        """Commit the finished offsets while the partitions are still this gateway's, and then forget the partitions."""
         self._commit()
         self._on_lost(consumer, partitions)
 

@@ -16,7 +16,7 @@ from quorum.ledger.money import subtract
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import Seen, SimulatedLot, columns_of, empty_state
+from quorum.replay.exchange.state import ExchangeState, Seen, SimulatedLot, columns_of, empty_state
 from quorum.schemas.base import derived_event
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested
 
@@ -40,54 +40,28 @@ def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: in
     ids differ from all that were used before.
     """
     book = desk.book
-    accounts = desk.accounts
-    state = empty_state(list(desk.instrument_ids))
+    state = _exchange_without_orders(desk, now)
 
-    # The exchange must know the ids of earlier orders, so that it does not execute a repeat of one.
-    past_order_ids = [
-        id for instrument in desk.instrument_list for id in (*instrument.orders.ended, *instrument.orders.lots)
-    ]
-    state.known = dict.fromkeys([*past_order_ids, *working_orders_of(desk)])
-
-    # Cash, prices and positions are copied from the desk.
-    state.net_outflow = subtract(book.cash, accounts.cash)
-    state.foreign_cash = {currency: balance.cash for currency, balance in accounts.balances.items()}
-    state.seen = columns_of([Seen(last_price=instrument.market.price) for instrument in desk.instrument_list])
-    for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
-        position = instrument.position
-        lots = instrument.orders.lots
-        venue_position.quantity = position.quantity
-        venue_position.cost = position.cost
-        venue_position.last_fill = f"{book.name}/{instrument.name}/{now}"
-        venue_position.lots = {
-            id: SimulatedLot(instrument.entry_price(), lot.quantity)
-            for id, lot in lots.items()
-            if lot.quantity and venue_position.quantity
-        }
-
-    # Only the accepted stops and take-profits of open lots rest again. Every other order is canceled.
+    # The orders that the desk does not know are canceled, and so are its own unless they can rest again.
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
     instrument_by_canceled_order = {id: request.instrument for id, request in requests.items() if id not in state.known}
     for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
         for id, order in (instrument.orders.working | instrument.orders.protective).items():
-            price = order.level and order.level.price  # unlike the request, it has followed any split
-            if (
-                id in requests
-                and price
-                and order.protects in venue_position.lots
-                and order.is_accepted
-                and not order.is_canceling
-            ):
-                current_params = {
-                    "quantity": order.open_quantity,
-                    "trigger_price": price,
-                    "trigger_distance": None,
-                    "trigger_pct": None,
-                }
-                Listing(instrument.index, clearing).accept(
-                    replace(requests[id], **current_params), requests[id].observed_at
+            trigger_price = order.level and order.level.price  # unlike the request, it has followed any split
+            protects_open_lot = order.protects in venue_position.lots
+            was_resting = order.is_accepted and not order.is_canceling
+            if id in requests and trigger_price and protects_open_lot and was_resting:
+                request = replace(
+                    requests[id],
+                    quantity=order.open_quantity,
+                    trigger_price=trigger_price,
+                    trigger_distance=None,
+                    trigger_pct=None,
                 )
-                venue_position.orders[id].answers = now  # this counter is part of the ids of its answers
+                Listing(instrument.index, clearing).accept(request, request.observed_at)
+
+                # This counter goes into the ids of the order's later events, which must differ from its earlier ones.
+                venue_position.orders[id].answers = now
             else:
                 instrument_by_canceled_order[id] = instrument.name
 
@@ -107,3 +81,35 @@ def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: in
         for id, instrument_id in instrument_by_canceled_order.items()
     ]
     return pack(state), cancels
+
+
+def _exchange_without_orders(desk: Desk, now: int) -> ExchangeState:
+    """Return the state of a simulated exchange with the desk's cash, prices and positions, and no open orders.
+
+    `now`, in ns, makes the ids that it derives from a position's last fill differ from all that were used before.
+    """
+    book = desk.book
+    accounts = desk.accounts
+    state = empty_state(list(desk.instrument_ids))
+
+    # The exchange must know the ids of earlier orders, so that it does not execute a repeat of one.
+    past_order_ids = [
+        id for instrument in desk.instrument_list for id in (*instrument.orders.ended, *instrument.orders.lots)
+    ]
+    state.known = dict.fromkeys([*past_order_ids, *working_orders_of(desk)])
+
+    state.net_outflow = subtract(book.cash, accounts.cash)  # the starting cash less the present cash
+    state.foreign_cash = {currency: balance.cash for currency, balance in accounts.balances.items()}
+    state.seen = columns_of([Seen(last_price=instrument.market.price) for instrument in desk.instrument_list])
+    for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
+        position = instrument.position
+        lots = instrument.orders.lots
+        venue_position.quantity = position.quantity
+        venue_position.cost = position.cost
+        venue_position.last_fill = f"{book.name}/{instrument.name}/{now}"
+        venue_position.lots = {
+            id: SimulatedLot(instrument.entry_price(), lot.quantity)
+            for id, lot in lots.items()
+            if lot.quantity and venue_position.quantity
+        }
+    return state

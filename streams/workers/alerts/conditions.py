@@ -76,6 +76,8 @@ class ConditionWatch:
         for header in headers:
             if header.type in _PRICE_EVENT_TYPES:
                 self._priced_at[header.book, header.key] = header.occurred_at
+
+        # Only the time of writing is needed here. A `seq` of 0 leaves the journal's known length unchanged.
         self._overview.record_journal_ends({header.book: 0 for header in headers}, written_at)
 
     def on_event(self, event: Event) -> None:
@@ -126,8 +128,9 @@ class ConditionWatch:
             yield from self._loss_problems(book, view)
 
             # Without a sequencer every price goes stale, and the alert about the sequencer covers that.
+            is_sequencer_alive = now - view.journal_written_at <= MAX_RECORD_AGE_NS
             for problem in self._stale_price_problems(book, open_incidents, now):
-                if problem.incident in open_incidents or now - view.journal_written_at <= MAX_RECORD_AGE_NS:
+                if problem.incident in open_incidents or is_sequencer_alive:
                     yield problem
 
     def _loss_problems(self, book: Book, view: BookView) -> Iterator[OpenProblem]:

@@ -465,7 +465,7 @@ class PaperBook:
         Each one's checksum is kept in `unbooked`, for comparison when the answer comes back in the journal.
         """
         for answer in cast("Iterable[Answer]", answers):
-            if self._has_real_executor:  # even without orders, the exchange simulates interest on the cash
+            if self._has_real_executor:  # drop even simulated interest, which a real account does not earn
                 continue
             self.unbooked[answer.id] = _checksum(answer)
             if self._claim_answer(answer):

@@ -93,4 +93,5 @@ class EmbeddedGateway(WorkerService):
                 raise
 
     def _recent_events(self, topic: str) -> Iterator[Event]:
+        """Iterate over a topic's events, from a day before this gateway was created up to the end of the log."""
         return chain.from_iterable(self._log.tail(topic, since=self._history_start).catch_up())

@@ -280,7 +280,9 @@ class EmbeddedRunner(WorkerService):
 
         # The newest journal records say where the numbering continues, and which inputs would be duplicates.
         recent_inputs: list[tuple[str, int]] = []
-        for heads in store.entries(read_head_with_checksum, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)):
+        for heads in store.journal_blocks(
+            read_head_with_checksum, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)
+        ):
             self._numbering.seqs[heads[-1].book] = heads[-1].seq
             recent_inputs += map(self._numbering.recall, heads)
         self._intake.remember(dict(recent_inputs))

@@ -118,9 +118,11 @@ class EmbeddedLog(EventLog):
         return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
+        """Return the next position that the book will read in each input topic. Each has only partition 0 here."""
         next_positions = {(topic, 0): self.store.metadata("inputs_read") + 1 for topic in ADDRESSED}
         # A paper fill is committed with its journal record, so all up to the journal's end have been read.
-        return next_positions | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}
+        journal_end = self.store.position_before(JOURNAL)
+        return next_positions | {(PAPER_FILLS, 0): journal_end}
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         return (self._events_in(rows, book) for rows in self.store.newest(topic))
@@ -343,39 +345,51 @@ class EmbeddedFollower(TimelineFollower):
     def _load(self) -> None:
         """Build the timeline at the start, from all of the desk's decisions but only a recent window of the journal."""
         store = self._store
-        cursor = self._cursor
         since = time.time_ns() - self._history_ns
         window_start = store.position_before(JOURNAL, since, min_rows=MIN_WINDOW, max_rows=MAX_WINDOW)
-
-        # Of the journal before the window, only commands and fills are loaded.
         if window_start > 0:
-            last_skipped = read_head(store.page({JOURNAL: window_start - 1})[0].value)
-            book = last_skipped.book
-            self._last_skipped_seq[book] = last_skipped.seq
-            self._last_journal_seq[book] = last_skipped.seq
-            for stream in (CONTROL, FILLS):
-                inputs = chain.from_iterable(store.newest(stream, by_stream=True))
-                self._pending_events[book] += (store.event(row) for row in inputs if row.position <= window_start)
+            self._skip_journal_through(window_start)
+        before_newest_record = max(window_start, store.position_before(JOURNAL, 0, max_rows=1))
+        self._load_other_topics(window_start)
 
-        # The other topics are read first. Decisions from before the window move to disk, to save memory.
-        bulk_end = max(window_start, store.position_before(JOURNAL, 0, max_rows=1))
-        dead_letters_start = store.position_before(DEAD_LETTERS, 0, max_rows=MAX_NOTICES)
-        cursor.after = {topic: 0 for topic in READ if topic != JOURNAL}
-        cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
-        for rows in cursor.catch_up():
+        # The window is read in large blocks, which is faster.
+        for records in store.journal_blocks(decode_trusted, window_start, before_newest_record):
+            self._on_journal_records(records)
+            self._add_pending_events_to_timeline()
+
+        # The newest record is read as a row, because only a row says when it was written.
+        self._cursor.after[JOURNAL] = before_newest_record
+        for rows in self._cursor.catch_up():
+            self.apply(rows)
+
+    def _skip_journal_through(self, position: int) -> None:
+        """Count the journal's records up to a row's position as read, and load only their commands and fills."""
+        store = self._store
+        last_skipped = read_head(store.page({JOURNAL: position - 1})[0].value)
+        book = last_skipped.book
+        self._last_skipped_seq[book] = last_skipped.seq
+        self._last_journal_seq[book] = last_skipped.seq
+
+        for stream in (CONTROL, FILLS):
+            rows = chain.from_iterable(store.newest(stream, by_stream=True))
+            self._pending_events[book] += (store.event(row) for row in rows if row.position <= position)
+
+    def _load_other_topics(self, window_start: int) -> None:
+        """Read the timeline's topics other than the journal, whose recent window begins at the row `window_start`."""
+        # All decisions are read, but only the newest dead letters, and only the questions within the window.
+        dead_letters_start = self._store.position_before(DEAD_LETTERS, 0, max_rows=MAX_NOTICES)
+        self._cursor.after = {topic: 0 for topic in READ if topic != JOURNAL}
+        self._cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
+
+        # Decisions from before the window move to disk after each full page, to save memory.
+        for rows in self._cursor.catch_up():
             self._dispatch(rows)
             if len(rows) == PAGE_ROWS and rows[-1].position < window_start:
                 self._move_old_decisions_to_disk()
 
-        # The window is read in large blocks, which is faster. Applying no rows adds what is pending to the timeline.
-        for records in store.entries(decode_trusted, window_start, bulk_end):
-            self._on_journal_records(records)
-            self.apply(())
-
-        # The newest record is read as a row, because only a row says when it was written.
-        cursor.after[JOURNAL] = bulk_end
-        for rows in cursor.catch_up():
-            self.apply(rows)
+    def _add_pending_events_to_timeline(self) -> None:
+        """Add the events that have been read to the timeline. `apply` does that even if it is given no new rows."""
+        self.apply(())
 
     def _move_old_decisions_to_disk(self) -> None:
         """Move the decisions read so far to the timeline's file, because a year's would not fit into memory."""
@@ -383,7 +397,7 @@ class EmbeddedFollower(TimelineFollower):
             # More decisions on the newest processed record may be on the next page, so its events stay pending.
             last_complete_seq = self._last_processed_seq[book] - 1
             self._pending_events[book] = [event for event in events if event.seq <= last_complete_seq]
-            self.apply(())  # adds the pending events to the timeline
+            self._add_pending_events_to_timeline()
             self._pending_events[book] += (event for event in events if event.seq > last_complete_seq)
 
             if timeline := self.timelines.get(book):

@@ -42,6 +42,8 @@ INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name !
 _KEYED_TOPICS = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
 _INSERT = "INSERT OR REPLACE INTO events (topic, written_at, value, stream, slot) VALUES "
+type _NewRow = tuple[str, int, bytes, str | None, str | None]
+"""The values of one row for `_INSERT`: topic, time of writing, encoded event, stream and slot."""
 _MAX_ROWS_PER_INSERT = 150
 """Rows per statement. Each statement gives up the interpreter lock once, however many rows it has."""
 _LARGE_ROW_BYTES = 4_096
@@ -150,7 +152,10 @@ class SqliteStore:
 
     @property
     def is_running(self) -> bool:
-        """Whether a process runs the book. None has yet run a backup, which has no lock."""
+        """Whether a process runs the book, and so holds the lock on the file `alive`.
+
+        A backup lacks that file until its first start, so it does not count as running.
+        """
         return (self.folder / "alive").exists() and not self.is_down
 
     def _check_not_replaced(self, now: int) -> None:
@@ -180,14 +185,14 @@ class SqliteStore:
         """
         self._check_not_replaced(now)
 
-        # The fourth column indexes journal records by their source. A row replaces an older one with the same fifth.
-        rows = [
+        # In a topic that keeps one event per key, a row has a slot, and replaces the older row in the same slot.
+        rows: list[_NewRow] = [
             (
                 topic,
                 now,
                 encode(event),
-                stream_of(type(event), event.key) if topic == JOURNAL else None,
-                f"{topic}/{event.key}/{getattr(event, 'venue', '')}" if topic in _KEYED_TOPICS else None,
+                stream_of(type(event), event.key) if topic == JOURNAL else None,  # indexes records by their source
+                f"{topic}/{event.key}/{getattr(event, 'venue', '')}" if topic in _KEYED_TOPICS else None,  # the slot
             )
             for topic, event in events
         ]
@@ -204,7 +209,13 @@ class SqliteStore:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
         if len(statements) > 1:  # a single statement is a transaction by itself
             statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
+        return self._commit(statements, {topic for topic, _, _, _, _ in rows})
 
+    def _commit(self, statements: Iterable[tuple[str, Sequence[object]]], topics: set[str]) -> int:
+        """Run SQL statements that write to `topics`, and wake those topics' readers. Return the last row's position.
+
+        Raises LogError if the write fails, and keeps the reason in `failure` until a later one succeeds.
+        """
         last_position = 0
         try:
             with self.database.writing() as connection:
@@ -216,7 +227,6 @@ class SqliteStore:
         self.failure = ""
 
         # This process's readers of these topics need not wait for their next poll.
-        topics = {topic for topic, _, _, _, _ in rows}
         for cursor in self._cursors:
             if not topics.isdisjoint(cursor.wakes_on):
                 cursor.read_s = -inf
@@ -250,6 +260,7 @@ class SqliteStore:
             raise self._unreadable_error(f"event {row.position:,}") from None
 
     def _unreadable_error(self, what: str) -> LogError:
+        """Return the error for a stored event that cannot be decoded. `what` names it, as in `event 12`."""
         return LogError(f"{self.database.path}: {what} cannot be read; use the version of Quorum that wrote it")
 
     def page(self, after: Mapping[str, int]) -> list[StoredEvent]:
@@ -276,7 +287,9 @@ class SqliteStore:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
-    def entries[T](self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION) -> Iterator[list[T]]:
+    def journal_blocks[T](
+        self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION
+    ) -> Iterator[list[T]]:
         """Yield the journal records after the position `after` and through `until`, decoded and in blocks.
 
         This is faster than `pages`. Every row that a query returns gives up the interpreter lock, so SQLite joins each
@@ -335,12 +348,13 @@ class SqliteStore:
     def position_before(
         self, topic: str, since: int = LAST_POSITION, *, min_rows: int = 0, max_rows: int = LAST_POSITION
     ) -> int:
-        """Return the position after which to read a topic to get the rows written since the time `since`, in ns.
+        """Return the position just before a topic's rows that were written at or after the time `since`, in ns.
 
-        The position is adjusted so that at least `min_rows` and at most `max_rows` rows follow it. 0 is the topic's
-        start. By default, no row follows; with `since=0`, the newest `max_rows` do.
+        The position is moved so that at least `min_rows` and at most `max_rows` rows follow it. It is 0 for the topic's
+        start. With the defaults, it is that of the newest row. With `since=0`, the newest `max_rows` rows follow it.
         """
-        # Take the newest row that is older than `since`. If there is none within the limits, `max_rows` decides.
+        # Skip the newest `min_rows` rows, and take the first that is older than `since`. If the next `max_rows` have
+        # none, take the row that has `max_rows` newer ones.
         newest_first = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
         first_older = f"SELECT position FROM ({newest_first}) WHERE written_at < ? LIMIT 1"  # noqa: S608
         rows = self.database.query(first_older, topic, max_rows, min_rows, since) if since != 0 else []
@@ -428,6 +442,7 @@ def _page_query(after: Mapping[str, int]) -> tuple[str, list[object]]:
     return f"{ranges} ORDER BY position LIMIT {PAGE_ROWS}", [value for pair in after.items() for value in pair]
 
 
-def _is_large(row: tuple[str, int, bytes, str | None, str | None]) -> bool:
+def _is_large(row: _NewRow) -> bool:
+    """Return whether a row's event is so large that it needs an INSERT statement of its own."""
     _topic, _written_at, value, _stream, _slot = row
     return len(value) >= _LARGE_ROW_BYTES

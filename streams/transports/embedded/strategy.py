@@ -60,4 +60,5 @@ class _SqliteStrategyLog:
 
 
 def _batch(store: SqliteStore, rows: Sequence[StoredEvent]) -> JournalBatch:
+    """Decode a page of journal rows into a batch for the strategy, with the position after which to read on."""
     return JournalBatch(list(map(store.event, rows)), rows[-1].position)

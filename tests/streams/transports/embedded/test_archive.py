@@ -87,7 +87,7 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
             [store.page({JOURNAL: n, ORDERS: 0, "portfolio": n // 2}) for n, _ in ends],
             [[row for block in store.newest(topic) for row in block[::-1]] for topic in EVERYTHING],
             [row for block in store.newest(FILLS, by_stream=True) for row in block[::-1]],
-            [[*chain(*store.entries(decode_trusted, n, n + 90))] for n, _ in ends],
+            [[*chain(*store.journal_blocks(decode_trusted, n, n + 90))] for n, _ in ends],
             [store.position_before(JOURNAL, at, min_rows=5, max_rows=most) for _, at in ends for most in (150, 9_999)],
             [store.last(topic) for topic in EVERYTHING],
         ]

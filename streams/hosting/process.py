@@ -81,17 +81,18 @@ class Process:
         return Dispatch(routes, open_channels(routes), heartbeat)
 
     def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
-        """Add the service that gives the books the newest bars of an archive."""
+        """Add the service that warms up the books' indicators with the newest bars of `archive`, a path or a URL."""
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.warm_up_events import LiveHistory
         from quorum.streams.ops.warm_up_bars import histories
         from quorum.streams.ops.warmup import WarmUpSender
 
-        def read() -> Iterator[HistoryGiven]:
+        def read_warm_up_bars() -> Iterator[HistoryGiven]:
+            """Yield one event with recent bars for each instrument of each book, as sent by this process's user."""
             for book in books:
                 yield from histories(place_of(archive), book, time.time_ns(), getuser(), LiveHistory)
 
-        self.services["warm-up"] = lambda: WarmUpSender(self.event_log, read)
+        self.services["warm-up"] = lambda: WarmUpSender(self.event_log, read_warm_up_bars)
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         """Add the feeds of the books, which also warm them up."""

@@ -44,28 +44,18 @@ def rehearse(
     The topics are deleted at the end. `stopping` ends the run between two records; the log up to there is written.
     Raises ArchiveError if the archive is unusable, KafkaError if a service fails or does not respond.
     """
-    # A rehearsal must equal a replay. So it refuses the inputs that a replay reads beside its journal.
-    if book.retrieves:
-        raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
-    strategy = RehearsalStrategy(book)
-    if {*strategy.host.series, *strategy.desk.derived(PromptCharts).series}.difference(QUOTED):
-        raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
-    if Past(settings.archive, book, settings.start_ns):
-        raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
-
+    strategy = _rehearsal_strategy(book, settings)
     replayed = settings.replayed()
     with new_run(settings.out, book, replayed, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
+
+        # A replay reads fundamentals beside its journal, so a rehearsal could not give the same result.
         fundamentals = strategy.desk.derived(PromptCharts).optional_series
         if any(isinstance(event, SeriesPublished) and event.name in fundamentals for event in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded_verdicts = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
 
-        # The rehearsal gets separate topics, so that no live book reads its orders.
-        rehearsal_kafka = structs.replace(
-            kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}."
-        )
-        create_topics(structs.replace(rehearsal_kafka, retention_days=FOREVER))  # old records would expire at once
+        rehearsal_kafka = _create_temporary_topics(kafka, book.name)
         stack.callback(delete_topics, rehearsal_kafka)
 
         def report_progress(now: int, record_count: int) -> None:
@@ -81,10 +71,40 @@ def rehearse(
             "sequencer": sequencer,
         }
         _run(services, sequencer.done, stopping)
+
+        # The run's folder gets the log, and the settings and software versions that produced it.
         exported = export(KafkaLog(rehearsal_kafka), book.name, out, book=book, market_data=False)
         replayed.write(out)
         this_provenance().write(out)
         return exported
+
+
+def _rehearsal_strategy(book: Book, settings: BacktestOptions) -> RehearsalStrategy:
+    """Return the book's strategy for a rehearsal, or raise BookError if the book cannot be rehearsed.
+
+    A rehearsal must give the same result as a replay. So it refuses the inputs that a replay reads beside its journal.
+    """
+    if book.retrieves:
+        raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
+
+    # The series in `QUOTED`, such as the spread, are computed from the journal's quotes. Any other is imported.
+    strategy = RehearsalStrategy(book)
+    used_series = {*strategy.host.series, *strategy.desk.derived(PromptCharts).series}
+    if used_series.difference(QUOTED):
+        raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
+
+    has_data_before_start = bool(Past(settings.archive, book, settings.start_ns))
+    if has_data_before_start:
+        raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
+    return strategy
+
+
+def _create_temporary_topics(kafka: Kafka, book_name: str) -> Kafka:
+    """Create topics in a new namespace, so that no live book reads the rehearsal's orders. Return their settings."""
+    namespace = f"{kafka.namespace}rehearsal-{book_name}-{secrets.token_hex(4)}."
+    rehearsal_kafka = structs.replace(kafka, namespace=namespace)
+    create_topics(structs.replace(rehearsal_kafka, retention_days=FOREVER))  # old records would expire at once
+    return rehearsal_kafka
 
 
 def _run(services: dict[str, WorkerService], done: threading.Event, stopping: threading.Event) -> None:

@@ -209,6 +209,7 @@ class Reader:
         return {self._partition_id(answer): answer for answer in answers}
 
     def _partition_id(self, topic_partition: TopicPartition) -> PartitionId:
+        """Convert the client's `TopicPartition` to a topic without the namespace, and a partition's number."""
         return topic_partition.topic.removeprefix(self._kafka.namespace), topic_partition.partition
 
     def _request_with_failover[T](self, request: Callable[[float], T]) -> T:
@@ -220,6 +221,7 @@ class Reader:
         return retry_during_failover(request, refresh_and_count_brokers, TIMEOUT_S, _NEW_TOPIC_ERROR)
 
     def _to_topic_partitions(self, offsets: Mapping[PartitionId, int]) -> list[TopicPartition]:
+        """Convert offsets by partition to the client's `TopicPartition`s, whose topics include the namespace."""
         return [
             TopicPartition(self._kafka.name(topic), partition, offset) for (topic, partition), offset in offsets.items()
         ]
@@ -253,7 +255,8 @@ def read_partition(
 ) -> Iterator[Message]:
     """Yield a partition's committed records at the offsets [start, end), or up to its current end.
 
-    `known_end` is an offset that the partition is known to have reached. By default, its leader is asked for that.
+    During a change of leader, a broker may report the partition's end too early. So an end counts only from the offset
+    `known_end` on, which the partition is known to have reached. By default, that is asked for first.
     Raises KafkaError if no records arrive.
     """
     partition_id = topic, partition

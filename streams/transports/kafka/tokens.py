@@ -62,6 +62,7 @@ class Tokens:
         return self._token
 
     def _is_valid(self, token: BearerToken) -> bool:
+        """Return whether a token has enough life left to reach the broker before it expires."""
         return token.expires_at - self._clock() > MIN_LIFE_S
 
     def _renew(self) -> None:

@@ -180,10 +180,12 @@ class Outbox:
         self._write([derived_event(DeliveryChanged, key, state, now, book=notice.book, at=now, **fields)])
 
     def _stage(self, notice: NoticeQueued) -> None:
+        """Add a notice to the next commit. Its repeats are recognized at once, but it is not delivered before."""
         self._remember(notice)
         self._uncommitted.append(notice)
 
     def _remember(self, notice: NoticeQueued) -> None:
+        """Index a notice by its id, and as the latest of its incident if it has one."""
         self._notices[notice.id] = notice
         if notice.incident:
             self._latest_by_incident[notice.incident] = notice

@@ -116,6 +116,7 @@ class CallLog:
 
 
 def _wake_waiters(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
+    """Tell the threads that wait for these writes the result: why they failed, or an empty string if stored."""
     for pending in filter(None, waiting):
         pending.failure = failure
         pending.done.set()
@@ -188,7 +189,9 @@ class CallLogs:
     def admit(self, opened: OpenedLogs) -> None:
         """Allow model calls for the books of newly opened logs. Close the logs of partitions that were lost since."""
         for partition, log in opened.logs.items():
-            if self._generation_by_opening_partition.get(partition) == opened.generation:
+            # Each assignment of partitions has a number. With another or none, this partition was revoked meanwhile.
+            is_still_assigned = self._generation_by_opening_partition.get(partition) == opened.generation
+            if is_still_assigned:
                 del self._generation_by_opening_partition[partition]
                 self._logs[partition] = log
                 for account in self._accounts_in(partition):
@@ -221,6 +224,7 @@ class CallLogs:
                     log.close()
 
     def _accounts_in(self, partition: int) -> list[BudgetAccount]:
+        """Return the budget accounts of the books that belong to a partition."""
         return [account for name, account in self._accounts.items() if partition_of(name) == partition]
 
     # Reading history, in a background thread

@@ -123,10 +123,12 @@ class Circuit:
             self._open(now, f"{failure_count} of {call_count} calls in {WINDOW_NS // NS_PER_S} s failed")
 
     def _open(self, now: int, reason: str) -> None:
+        """Open the circuit, so that it blocks all calls for `open_ns`."""
         self._opened_at = now
         self.reason = reason
 
     def _close(self, now: int) -> None:
+        """Close the circuit, so that it passes all calls again, and forget the earlier failures."""
         self.closed_at = now
         self._opened_at = 0
         self.reason = ""
@@ -140,6 +142,7 @@ class AnswerCircuit(Circuit):
     open_ns = UNUSABLE_OPEN_NS
 
     def _count_result(self, now: int, worked: bool) -> None:  # noqa: FBT001
+        """Count whether an answer was usable, and open the circuit after too many unusable ones in a row."""
         self._consecutive_failures = 0 if worked else self._consecutive_failures + 1
         if self._consecutive_failures >= UNUSABLE_IN_A_ROW:
             self._open(now, f"{self._consecutive_failures} answers in a row were refusals or invalid")
@@ -159,10 +162,10 @@ class ModelLimits(NamedTuple):
         return [circuit for circuit in (self.circuit, self.answer_circuit) if circuit is not None]
 
     def may_call(self, now: int) -> bool:
-        """Return whether the rate allows a call, and no circuit awaits the result of its trial call."""
-        return all(circuit.admits(now) for circuit in self.circuits) and (
-            self.rate is None or self.rate.free_at() <= now
-        )
+        """Return whether the rate limit allows a call now, and no circuit is open or awaits its trial call's result."""
+        if not all(circuit.admits(now) for circuit in self.circuits):
+            return False
+        return self.rate is None or self.rate.free_at() <= now
 
 
 def endpoint_of(model: ModelSettings) -> str:

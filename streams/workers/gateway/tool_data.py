@@ -36,11 +36,15 @@ class _ToolDataReader:
         self._read_for_seq = -1
 
     def _catch_up(self, history: Known, request: VerdictRequested) -> None:
-        """Read the new records of the log into `history`, once for all questions that one journal record causes."""
+        """Bring `history`, the data that a voter's tools look up, up to date before a lookup for `request`.
+
+        The log is read only once for all questions that one journal record causes.
+        """
         if request.seq <= self._read_for_seq:
             return
 
         # Decisions on texts are read before the journal and applied after it, so that none lacks its text.
+        # Both readers are closed until the next request. They keep their positions, and then connect again.
         with closing(self._news_decisions), closing(self._journal):
             for events in self._news_decisions.catch_up():
                 self._unapplied_decisions += (
@@ -49,8 +53,9 @@ class _ToolDataReader:
             for records in self._journal.catch_up():
                 history.read(records)
         for decision in self._unapplied_decisions:
-            history.derived(decision)
+            history.derived(decision)  # shows a vetted text to the tools, or hides a flagged one
 
-        history.forget(request.observed_at - history.reach_ns - NS_PER_DAY)  # earlier questions may still be open
+        # Drop what is older than the tools look back, with a day's margin for earlier questions that are still open.
+        history.forget(request.observed_at - history.reach_ns - NS_PER_DAY)
         self._unapplied_decisions = []
         self._read_for_seq = request.seq

@@ -41,6 +41,7 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import heads_of, journal_records_of, read_trusted, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
+from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
@@ -145,11 +146,14 @@ class PaperExecutor(WorkerService):
             if not accounts[key].seq:  # it has no snapshot
                 accounts[key].offsets = Offsets(journal=journal_offset)
 
-        # If the topic of fills ends too early, answers that were on their way to the journal may be lost for good.
+        # An account's `unbooked` answers were on their way to the journal. If the topic of fills now ends before the
+        # offset that the account had reached, they may be lost for good.
         bounds = self._bounds()
         books_with_lost_fills = {
             name for name, book in self.books.items() if book.unbooked and book.offsets.fills > bounds[PAPER_FILLS].end
         }
+
+        # A saved offset may no longer exist, if its topic was truncated or recreated.
         for book in self.books.values():
             offsets = zip(_TOPICS, astuple(book.offsets), strict=True)
             book.offsets = Offsets(*(_resume_offset(topic, offset, bounds) for topic, offset in offsets))
@@ -179,14 +183,22 @@ class PaperExecutor(WorkerService):
 
     def _bounds(self) -> dict[str, _Bounds]:
         """Return the range of offsets that this executor's partition has in each topic."""
-        furthest_offsets = map(max, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True))
-        partitions = [(topic, self._partition) for topic in _TOPICS]
-        reached = dict(zip(partitions, furthest_offsets, strict=False))  # nothing without books
-        bounds = bounds_of(self._kafka, partitions, reached=reached)
+        # A leader that was just replaced may report an old end. `bounds_of` asks again if an end lies before the
+        # furthest offset that any account has reached.
+        reached: dict[PartitionId, int] = {}
+        for book in self.books.values():
+            for topic, offset in zip(_TOPICS, astuple(book.offsets), strict=True):
+                partition_id = topic, self._partition
+                reached[partition_id] = max(reached.get(partition_id, offset), offset)
+
+        bounds = bounds_of(self._kafka, [(topic, self._partition) for topic in _TOPICS], reached=reached)
         return {topic: _Bounds(start, end) for (topic, _), (start, end) in bounds.items()}
 
     def _earliest_offsets(self) -> Offsets:
-        return Offsets(*map(min, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True)))
+        """Return, for each topic, the lowest offset from which any account has to read on; 0 without accounts."""
+        offsets_of_accounts = (astuple(book.offsets) for book in self.books.values())
+        offsets_of_topics = zip(*offsets_of_accounts, strict=True)
+        return Offsets(*map(min, offsets_of_topics))
 
     def _diverged_books(self) -> list[str]:
         """Return the books whose state, or the desk's progress since, reflects entries that the journal lacks."""
@@ -217,7 +229,11 @@ class PaperExecutor(WorkerService):
         ]
 
     def _rebuild(self, names: Sequence[str]) -> Turns:
-        """Replace accounts by what their books hold at the end of the journal, once that contains all fills."""
+        """Replace paper accounts that disagree with the journal, as after topics were restored from a backup.
+
+        This waits until the journal has all published fills. It then replays each book to the journal's end, and gives
+        a new account that book's positions and open orders.
+        """
         kafka = self._kafka
         partition = self._partition
         log.warning("topics were restored; accounts are rebuilt once the journal has all fills", extra={"books": names})
@@ -234,32 +250,10 @@ class PaperExecutor(WorkerService):
         answers = (
             event for event in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(event, OrderAnswer)
         )
-        has_ended = {answer.order: ends_order(answer) for answer in answers}
+        has_ended = {answer.order: ends_order(answer) for answer in answers}  # by each order's last answer
 
         for name, runner in runners.items():
-            requests = {order.id: order for order in sent_orders if order.book == name} | self._derive_order_requests(
-                runner, journal_offsets[name]
-            )
-            working = working_orders_of(runner.running.desk) if runner.running.desk else {}
-
-            # The topic of orders lacks some that still work, so derive them from an earlier state of the desk.
-            if working.keys() - requests.keys():
-                early_runner = BookRunner(name, self._preset_books.get(name))
-                early_offset = restore(kafka, partition, {name: early_runner}, 0, since_upgrade=True)[name]
-                requests |= {
-                    id: order
-                    for id, order in self._derive_order_requests(early_runner, early_offset).items()
-                    if id in working
-                }
-
-            # An order without any answer is open only if it is working or recent: other answers have been lost.
-            open_orders = {}
-            for id, order in requests.items():
-                is_working_or_recent = id in working or order.seq > self.books[name].seq
-                is_open = not has_ended[id] if id in has_ended else is_working_or_recent
-                if is_open:
-                    open_orders[id] = order
-
+            open_orders = self._open_orders(runner, journal_offsets[name], sent_orders, has_ended)
             book = self._new_book(name)
             book.has_own_executor = self.books[name].has_own_executor
             book.offsets = end_offsets
@@ -272,7 +266,42 @@ class PaperExecutor(WorkerService):
                 log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
         self._next_snapshot_s = 0.0  # save the new accounts at once
 
+    def _open_orders(
+        self,
+        runner: BookRunner,
+        journal_offset: int,
+        sent_orders: Sequence[OrderRequested],
+        has_ended: Mapping[str, bool],
+    ) -> dict[str, OrderRequested]:
+        """Replay a book from `journal_offset` to the journal's end, and return the orders that are then open, by id.
+
+        `sent_orders` are the orders of all books on their topic. `has_ended` says, for each order that the paper
+        executor has answered, whether the last answer ended it.
+        """
+        name = runner.name
+        requests = {order.id: order for order in sent_orders if order.book == name}
+        requests |= self._derive_order_requests(runner, journal_offset)
+        working = working_orders_of(runner.running.desk) if runner.running.desk else {}
+
+        # If the topic has lost orders that still work, derive them by a replay from an earlier state of the desk.
+        if working.keys() - requests.keys():
+            early_runner = BookRunner(name, self._preset_books.get(name))
+            early_offset = restore(self._kafka, self._partition, {name: early_runner}, 0, since_upgrade=True)[name]
+            early_requests = self._derive_order_requests(early_runner, early_offset)
+            requests |= {id: order for id, order in early_requests.items() if id in working}
+
+        # An order without any answer is open only if it is working, or newer than the old account's state. The answers
+        # to the others have been lost.
+        open_orders = {}
+        for id, order in requests.items():
+            is_working_or_recent = id in working or order.seq > self.books[name].seq
+            is_open = not has_ended[id] if id in has_ended else is_working_or_recent
+            if is_open:
+                open_orders[id] = order
+        return open_orders
+
     def _derive_order_requests(self, runner: BookRunner, offset: int) -> dict[str, OrderRequested]:
+        """Replay a book's journal from `offset` to its end, and return the orders that the desk sends, by id."""
         return {event.id: event for event in self._events_from(runner, offset) if isinstance(event, OrderRequested)}
 
     def _has_unjournaled_fills(self) -> bool:
@@ -286,6 +315,7 @@ class PaperExecutor(WorkerService):
         return any(True for _ in read_partition(self._kafka, PAPER_FILLS, self._partition, next_offset))
 
     def _new_book(self, name: str) -> PaperBook:
+        """Return an empty paper account for a book."""
         preset = self._preset_books.get(name)  # only a rehearsal has one
         return PaperBook(name, preset, is_live=preset is None)
 
@@ -352,7 +382,8 @@ class PaperExecutor(WorkerService):
             self.books[name] = self._new_book(name)
             self._new_books.add(name)
 
-        # A new book starts at seq 1. Any other unknown book is an old one that the journal no longer lists.
+        # A new book's first journal record has seq 1. An unknown book with a later one is not new: it has been retired,
+        # and so was missing from the sequencer's checkpoint from which this executor took its books.
         if topic == JOURNAL and name in self._new_books:
             self._new_books.remove(name)
             if event.seq > 1:
@@ -361,6 +392,7 @@ class PaperExecutor(WorkerService):
         return self.books[name]
 
     def _retire(self, name: str) -> None:
+        """Drop a book's account, and ignore its further records until this executor starts again."""
         self._retired.add(name)
         self.books.pop(name, None)
 
@@ -422,6 +454,7 @@ class PaperExecutor(WorkerService):
             self._write(PAPER_FILLS, [book.difference(unexpected[0], text, advice, self._clock())])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
+        """Replay the journal records that an account has not processed, and yield what the desk sends to executors."""
         return (event for event in self._derive_events(book) if isinstance(event, Order))
 
     def _derive_events(self, book: PaperBook) -> Iterator[Event]:
@@ -475,6 +508,7 @@ class PaperExecutor(WorkerService):
         self._next_snapshot_s = time.monotonic() + self._snapshot_every_s
 
     def _current_offsets(self) -> Offsets:
+        """Return the next offset to read in each input topic, and the offset after the last known fill."""
         return Offsets(**self._next_offsets, fills=self._fills_end)
 
     def _write(self, topic: str, events: Sequence[Event]) -> None:
@@ -486,6 +520,7 @@ class PaperExecutor(WorkerService):
                 produce(producer, full_name, event, self._partition, on_delivery=on_delivery)
 
     def _on_fill_delivered(self, error: object, message: Message) -> None:
+        """Record the offset after a fill that Kafka has acknowledged. The producer calls this."""
         if error is None:
             self._fills_end = cast("int", message.offset()) + 1
 
@@ -511,12 +546,13 @@ def _resume_offset(topic: str, offset: int, bounds: Mapping[str, _Bounds]) -> in
     start, end = bounds[topic]
 
     # Each report of progress replaces the earlier ones, so without a usable offset the recent ones are enough.
-    if topic == PROGRESS and not max(start, 1) <= offset <= end:
+    is_usable = offset != 0 and start <= offset <= end  # 0 means that nothing was read yet
+    if topic == PROGRESS and not is_usable:
         return max(start, end - RECENT_PROGRESS)
 
-    if offset == 0:  # nothing was read yet
+    if offset == 0:
         return start
-    if start <= offset <= end or (topic == JOURNAL and offset > end):
+    if is_usable or (topic == JOURNAL and offset > end):
         return offset
 
     if topic == JOURNAL:

@@ -122,6 +122,7 @@ class SteadyClock:
             self._jump_ns -= step_ns
 
     def _clear_jump(self) -> None:
+        """Record that the wall clock agrees with this one, and log that if it had jumped."""
         if self._jump_ns != 0:
             log.warning("this machine's clock agrees with the workers' time again")
             self._jump_ns = 0
@@ -171,6 +172,8 @@ class JournalClock:
         self._previous_reading = now
 
         # A journal that is ahead goes on at half speed, so that its books keep running while the clock catches up.
-        self._journal_time = max(now, self._journal_time + min(elapsed_ns, NS_PER_S) // 2)
+        # A long pause between two calls counts as one second, so the clock gains nearly all of it.
+        half_speed_step_ns = min(elapsed_ns, NS_PER_S) // 2
+        self._journal_time = max(now, self._journal_time + half_speed_step_ns)
         self.is_ahead = self._journal_time > now + JUMP_NS
         return self._journal_time

@@ -224,7 +224,7 @@ class Intake:
     def book_to_alert(self, topic: str, name: str) -> str:
         """Return `name` if that book should be alerted about a refused record on `topic`, or else an empty string.
 
-        A book that trades real accounts is never alerted about `paper-fills`.
+        Only an active book that reads the topic is alerted, and one with real accounts does not read `paper-fills`.
         """
         reads_topic = topic != PAPER_FILLS or name in self._paper_books
         return name if self.is_active_book(name) and reads_topic else ""
@@ -245,7 +245,8 @@ class Intake:
             # Market data and texts go to every book that reads their key. Any other input names one book.
             books = self.books_reading(topic, event.key) if topic in PUBLIC else [self._admit_to_book(event, topic)]
 
-            # Ticks must come roughly in order. A strategy's answers are limited, beyond one for each bar.
+            # A trade or a quote must come roughly in order. A strategy's answers have a rate limit, to which every
+            # bar adds one answer.
             if books and type(event) in self._newest_ticks:
                 self._admit_tick(event, record.timestamp_ms * NS_PER_MS)
             elif type(event) is BarClosed:
@@ -261,11 +262,8 @@ class Intake:
             event = msgspec.structs.replace(event, observed_at=event.occurred_at)
 
         # An event from a fast clock must not move the book's time ahead.
-        allowed_until = now + MAX_CLOCK_SKEW_NS
-        if event.observed_at > allowed_until:
-            # Earlier events have kept times up to the limit. The operator's signature covers the time of a command.
-            occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, allowed_until)
-            event = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
+        if event.observed_at > now + MAX_CLOCK_SKEW_NS:
+            event = _dated_back(event, now)
         return event, books
 
     def _decode_and_check(self, record: RawRecord, now: int) -> Event:
@@ -285,16 +283,20 @@ class Intake:
         if price_field and getattr(event, price_field) < 0 and event.key in self._never_negative_instruments:
             raise _refusal(event, price_field, "is not a price: only a future on paper may be below zero")
 
+        # Market data is ruled out by its topic first, which is faster than `isinstance`.
+        signed_command = None
+        if topic not in MARKET_TOPICS and isinstance(event, Command) and event.signature:
+            signed_command = event
+
         # A kill or a pause counts even from a fast clock, because a book that cannot be stopped is worse.
-        command = event if topic not in MARKET_TOPICS and isinstance(event, Command) else None
         is_from_the_future = event.observed_at > now and is_in_the_future(topic, event.observed_at, now)
         if is_from_the_future and event_type not in _STOP_COMMANDS:
-            if command and command.signature:  # its id counts as used, or anyone could replay it once its time has come
+            if signed_command:  # its id counts as used, or anyone could replay it once its time has come
                 self._remember_accepted(identity_of(topic, "", event.id), _UNKNOWN_CHECKSUM)
             raise _refusal(event, "observed_at", "lies in the future")
 
         # A command that was signed for another cluster must not be replayed in this one.
-        if command and command.signature and self.deployment not in ("", command.deployment):
+        if signed_command and self.deployment and signed_command.deployment != self.deployment:
             raise _refusal(event, "deployment", "is another cluster or namespace than this one")
 
         # An old event says nothing about the present. Only a fill counts however late it is.
@@ -314,7 +316,8 @@ class Intake:
             newest_by_instrument[tick.key] = tick.occurred_at
             return
 
-        # A tick that was fresh when it was written passes, because then its sender's clock has been set back.
+        # It is refused only if it is far older than both the newest tick and its own Kafka record. If it was fresh when
+        # it was written, it is not late: its sender's clock has been set back since the newest tick.
         late_ns = min(newest_at, written_at) - tick.occurred_at
         if late_ns > OVERTAKEN_NS:
             raise _refusal(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
@@ -377,7 +380,18 @@ class Intake:
         return book
 
 
+def _dated_back(event: Event, now: int) -> Event:
+    """Return a copy of an event from a clock that is ahead, as if it had been observed `now`."""
+    if isinstance(event, Command):  # the operator's signature covers `occurred_at`
+        return msgspec.structs.replace(event, observed_at=now)
+
+    # Events up to the allowed skew ahead keep their times. Set back to `now`, this one would seem older than those.
+    occurred_at = min(event.occurred_at, now + MAX_CLOCK_SKEW_NS)
+    return msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
+
+
 def _refusal(event: Event, field: str, reason: str) -> RefusedError:
+    """Build the error that refuses an event because of one of its fields."""
     return RefusedError(type(event).__name__, field, reason, event.id)
 
 
@@ -389,9 +403,13 @@ def _check_settings(request: BookChangeRequested, name: str, running_books: Sequ
     previous = next((running for running in running_books if running.name == name), None)
     try:
         book = book_of(request.settings)
-        # Settings that replace themselves change nothing. They are sent again if the topic `books` has lost them.
-        if previous is None and request.replaces_sha256 == settings_sha256(request.settings):
+
+        # If the topic `books` has lost a running book's settings, they are sent again, and name themselves as the ones
+        # that they replace. They are then checked as unchanged settings, and not as those of a new book.
+        are_resent = previous is None and request.replaces_sha256 == settings_sha256(request.settings)
+        if are_resent:
             previous = book
+
         check_book(book, previous)
         new_desk(book)  # raises for settings that no desk can start with
 

@@ -12,7 +12,7 @@ GATHER_S = 0.01
 """Minimum time from the start of one transaction to the sequencer's next read, in seconds."""
 MAX_WAIT_S = 0.25
 """Maximum time from the start of one transaction to the sequencer's next read, in seconds."""
-MAX_YIELD_S = 0.1
+MAX_BUSY_WAIT_S = 0.1
 """Maximum wait, in seconds, that slow transactions can cause.
 
 Slowness usually means a busy machine, but a distant broker is slow on an idle machine too.
@@ -49,8 +49,10 @@ class Pace:
             starts_s = max(self._reserved_until_s, began_s)
             normal_end_s = starts_s + TRANSACTION_S + BOOK_S * book_count
 
-            # On a busy machine it is nearly twice what transactions take, so that there are fewer and larger ones.
-            busy_end_s = min(starts_s + 2 * usual_duration_s - GATHER_S, began_s + MAX_YIELD_S)
+            # Slow transactions suggest a busy machine. Each is then followed by a pause that is nearly as long, which
+            # leaves time to the other roles. One that takes no longer than the shortest gathering gets no such pause.
+            busy_end_s = min(starts_s + 2 * usual_duration_s - GATHER_S, began_s + MAX_BUSY_WAIT_S)
 
+            # The longer reservation applies, within the limit on how long inputs may wait.
             self._reserved_until_s = min(max(normal_end_s, busy_end_s), began_s + MAX_WAIT_S)
             return max(self._reserved_until_s, began_s + GATHER_S)

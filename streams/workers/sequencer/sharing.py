@@ -232,8 +232,9 @@ class Subscription:
 
     def close(self) -> None:
         """Leave the shared reader, and disconnect it if nobody else uses it."""
-        if not self._next_offsets:
-            return  # it has never connected
+        has_connected = bool(self._next_offsets)  # `connect` sets them
+        if not has_connected:
+            return
         with self._readers.lock:
             is_unused = self._leave_reader()
         if is_unused:
@@ -332,22 +333,26 @@ class Subscription:
         reader = self._reader
         done = threading.Event()
         with self._readers.lock:
-            # In a backlog, a sequencer first consumes the batches that are there.
-            has_batches = reader.has_batches_for(self)
-            if reader.has_failed or (has_batches and reader.is_behind):
+            # While the reader works through a backlog, the batches that it has are consumed before more are read.
+            has_unconsumed_batches = reader.has_batches_for(self)
+            if reader.has_failed or (has_unconsumed_batches and reader.is_behind):
                 return
 
-            # It does not wait if it has work: records to journal, or the clock events after a backlog.
-            has_caught_up = self.is_behind and not reader.is_behind
-            if has_batches or (has_caught_up and not reader.is_stalled()):
+            # The sequencer must not wait for new records if it has work. That may be records to journal, or the clock
+            # events that are due once a backlog has ended.
+            has_backlog_ended = self.is_behind and not reader.is_behind
+            has_work = has_unconsumed_batches or (has_backlog_ended and not reader.is_stalled())
+            if has_work:
                 wait_s = 0.0
 
+            # Only one sequencer reads at a time. If no other does, this one takes the job.
             other_read = reader.active_read
             if other_read is None:
                 reader.active_read = _ActiveRead(time.monotonic(), done)
                 backlog_ends = reader.pending_backlog_ends
                 reader.pending_backlog_ends = []
 
+        # Reading and waiting block, so they come after the lock is released.
         if other_read is None:
             self._read_for_all(backlog_ends, wait_s, done)
         elif wait_s > 0:

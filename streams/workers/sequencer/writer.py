@@ -6,7 +6,7 @@ off a writer that was thought dead.
 """
 
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from logging import getLogger
@@ -34,7 +34,7 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
-from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
+from quorum.streams.transports.kafka.wire import PartitionId, SequencerCheckpoint, frame_headers, pack
 from quorum.streams.transports.raw_records import read_head_with_checksum
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.workers.sequencer.landmarks import Landmarks, with_newest, with_newest_pinned
@@ -50,7 +50,7 @@ cannot begin another transaction.
 Writers that start together may each keep some of the ids. So the first transaction uses the id that is taken first:
 only the writer that started last can commit it, and that one has fenced every writer that ever committed.
 """
-UNNOTICED_NS = 10 * NS_PER_S
+LOSS_UNNOTICED_NS = 10 * NS_PER_S
 """How long a journal may go on after `control` has lost records, as the clocks of senders see it."""
 log = getLogger("quorum.sequencer")
 
@@ -166,6 +166,7 @@ class Journal(JournalNumbering):
         journaled = set(journaled_identities)
 
         def is_missed(event: Event | None) -> bool:
+            """Return whether an event is a fill of one of the books that is newer than its journal, and not in it."""
             if event is None or TOPIC_OF[type(event)] != FILLS or event.book not in book_times:
                 return False
             # A fill from a fast clock was journaled with an earlier time, so its time proves nothing.
@@ -173,21 +174,29 @@ class Journal(JournalNumbering):
             return is_newer_than_journal and identity_of(FILLS, event.book, event.id) not in journaled
 
         # Only the records that were written since the books' journals ended need to be searched.
-        since_ms = min(book_times.values()) // NS_PER_MS
-        partitions = current_partitions(self._kafka, [FILLS])
-        read_partitions = [(FILLS, number) for _, number in partitions if offsets.get(str(number))]
-        with Reader(self._kafka) as reader:
-            search_starts = reader.offsets_at(dict.fromkeys(read_partitions, since_ms))
-
+        search_starts = self._fills_offsets_at(min(book_times.values()))
         for (_, number), search_start in search_starts.items():
             with suppress(BlockedError):  # one partition must not stop the others; `InputPartitions` reports it
                 messages = read_partition(self._kafka, FILLS, number, search_start, offsets[str(number)])
                 if any(is_missed(read_trusted(message, Event)) for message in messages):
-                    where = {"topic": FILLS, "partition": number}
-                    log.warning("records were replaced; reading them again", extra=where)
-                    # The old offset is kept, so that starting after 0 is not taken for a deletion of unread records.
-                    self.read_ahead.setdefault(FILLS, {}).setdefault(str(number), offsets[str(number)])
-                    offsets[str(number)] = 0
+                    self._read_fills_again(number)
+
+    def _fills_offsets_at(self, at: int) -> Mapping[PartitionId, int]:
+        """Return the first offset written since `at` in each partition of `fills` that the sequencer has read from."""
+        read_offsets = self.offsets[FILLS]
+        partitions = current_partitions(self._kafka, [FILLS])
+        read_partitions = [(FILLS, number) for _, number in partitions if read_offsets.get(str(number))]
+        with Reader(self._kafka) as reader:
+            return reader.offsets_at(dict.fromkeys(read_partitions, at // NS_PER_MS))
+
+    def _read_fills_again(self, partition: int) -> None:
+        """Reset the read offset of a partition of `fills` to 0, because other records have replaced those read."""
+        log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": partition})
+        read_offsets = self.offsets[FILLS]
+
+        # The old offset is kept, so that starting after 0 is not taken for a deletion of unread records.
+        self.read_ahead.setdefault(FILLS, {}).setdefault(str(partition), read_offsets[str(partition)])
+        read_offsets[str(partition)] = 0
 
     def rewind_replaced_commands(self, books: Collection[str], journaled_identities: Iterable[str], now: int) -> bool:
         """Move the read offset of `control` back to unread commands if the topic has lost records; return if it moved.
@@ -201,39 +210,55 @@ class Journal(JournalNumbering):
         has_shrunk = end_offset < saved_offset
         resume_offset = min(saved_offset, end_offset)
 
-        # A command is unread only if it is newer than the journal. A journal may go on briefly after a loss.
+        # A command is unread only if it is newer than the journal. But the journal may have gone on for a few seconds
+        # before a loss was noticed.
         journal_time = min(max(self.last_times.values()), now)
-        unread_since = journal_time - UNNOTICED_NS if has_shrunk else journal_time
-        search_start = offset_at(self._kafka, CONTROL, 0, unread_since // NS_PER_MS)
+        unread_since = journal_time - LOSS_UNNOTICED_NS if has_shrunk else journal_time
 
-        # The search goes backwards, until one of this partition's commands is journaled or older than that.
-        journaled = set(journaled_identities)
-        with suppress(BlockedError):  # `InputPartitions` reports it
-            for message in reversed([*read_partition(self._kafka, CONTROL, 0, search_start, resume_offset)]):
-                command = read_trusted(message, Command)
-                if command is None or partition_of(command.key) != self._partition:
-                    continue
-                if command.observed_at < unread_since or identity_of(CONTROL, "", command.id) in journaled:
-                    break
-
-                # If the topic has grown past the offset again, a new command looks like a misdated one that was
-                # refused. Only a pause or a kill is then safe to read again.
-                stops_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
-                if has_shrunk or stops_a_book:
-                    resume_offset = message.offset() or 0
+        for offset, command in self._unread_commands(unread_since, resume_offset, set(journaled_identities)):
+            # If the topic has grown past the offset again, a new command looks like a misdated one that was refused.
+            # Only a pause or a kill is then safe to read again.
+            stops_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
+            if has_shrunk or stops_a_book:
+                resume_offset = offset
 
         self.offsets[CONTROL]["0"] = resume_offset
         return resume_offset != saved_offset
 
+    def _unread_commands(
+        self, since: int, end_offset: int, journaled_identities: Collection[str]
+    ) -> Iterator[tuple[int, Command]]:
+        """Yield the commands before `end_offset` on `control` that this journal lacks, with offsets, newest first.
+
+        The search ends at the first command for this partition that is older than `since`, or is in the journal.
+        """
+        search_start = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
+        with suppress(BlockedError):  # `InputPartitions` reports a topic that cannot be read
+            for message in reversed([*read_partition(self._kafka, CONTROL, 0, search_start, end_offset)]):
+                command = read_trusted(message, Command)
+                if command is None or partition_of(command.key) != self._partition:
+                    continue
+                if command.observed_at < since or identity_of(CONTROL, "", command.id) in journaled_identities:
+                    return
+                yield message.offset() or 0, command
+
     def advance_landmarks(self, book: str, event_id: str, offset: int) -> None:
-        """Remember the id of a book's newest record on `fills`, so that a later loss of records can be detected."""
+        """Remember the id of a book's newest record on `fills`, which was read at `offset`.
+
+        The checkpoint keeps a few such ids, the *landmarks*. If `fills` later lacks one, it has lost records.
+        """
         self._track_fills_offset(offset)
         self._landmarks[book] = with_newest(self._landmarks.get(book, ()), event_id)
 
     def _track_fills_offset(self, offset: int) -> None:
-        """Record how far this partition of `fills` has been read. If reading has gone back, the topic has shrunk."""
-        if offset < self._fills_offset:
-            # The lost records' ids must stay in the checkpoint, so that the executor notices that they are missing.
+        """Record how far this partition of `fills` has been read, and handle a loss of records if that has gone back.
+
+        A book's landmarks are the ids of records that `fills` must have before the executor trusts it as a history.
+        """
+        has_topic_shrunk = offset < self._fills_offset
+        if has_topic_shrunk:
+            # The next fill would replace the newest landmark. It may be a lost record, which the executor must find
+            # missing, so it is kept for good.
             self._landmarks = {book: with_newest_pinned(landmarks) for book, landmarks in self._landmarks.items()}
             self._books_with_lost_fills = [book for book in self._landmarks if book in self.seqs]
         self._fills_offset = offset
@@ -253,7 +278,9 @@ class Journal(JournalNumbering):
     # Writing
 
     def _checkpoint(self) -> SequencerCheckpoint:
-        """Build the checkpoint from which the next writer resumes. It leaves out the landmarks of retired books."""
+        """Build the checkpoint from which the next writer resumes: each book's last `seq`, and the input offsets."""
+        # Landmarks are the ids of fills by which a loss of records is detected. A retired book has no `seq`, and
+        # needs none.
         landmarks = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
         return SequencerCheckpoint(self.seqs, self.offsets, landmarks, self.read_ahead, self.has_shut_down)
 

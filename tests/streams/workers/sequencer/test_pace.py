@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorum.streams.workers.sequencer.pace import BOOK_S, GATHER_S, MAX_WAIT_S, MAX_YIELD_S, TRANSACTION_S, Pace
+from quorum.streams.workers.sequencer.pace import BOOK_S, GATHER_S, MAX_BUSY_WAIT_S, MAX_WAIT_S, TRANSACTION_S, Pace
 
 
 def periods_s(sequencers: int, books: int, took_s: float = 0.001) -> list[float]:
@@ -26,7 +26,7 @@ def test_slow_transactions_leave_nearly_half_the_time_to_others() -> None:
 
 
 def test_a_distant_broker_hardly_slows_the_schedule_of_many_books() -> None:
-    assert max(periods_s(8, 10, took_s=0.03)) == pytest.approx(MAX_YIELD_S)
+    assert max(periods_s(8, 10, took_s=0.03)) == pytest.approx(MAX_BUSY_WAIT_S)
 
 
 def test_no_number_of_books_makes_inputs_wait_longer_than_the_limit() -> None:

@@ -259,10 +259,9 @@ class EmbeddedWatcher(Watcher):
 
     def __enter__(self) -> Self:
         """Read the log up to its end, starting from the cached overview where that avoids reading archived rows."""
-        may_use_cache = self._store.archived.newest_manifest() and set(CACHED_OVERVIEW_TOPICS).issuperset(
-            self._offset_counts
-        )
-        if may_use_cache and (cached := Cache(self._store, "overview").load()):
+        has_archived_rows = self._store.archived.newest_manifest() is not None
+        are_all_topics_cached = set(CACHED_OVERVIEW_TOPICS).issuperset(self._offset_counts)
+        if has_archived_rows and are_all_topics_cached and (cached := Cache(self._store, "overview").load()):
             self.overview, self._cursor.after = cached
         self._read_new_rows()
         return self

@@ -25,7 +25,8 @@ class BarTable:
         The columns are open, high, low, close, volume, opening time in seconds, the instrument's index, and the row of
         `frame` that completed the bar.
         """
-        return np.fromiter(self._completed_bars(frame), np.dtype((np.float64, ROW + 1)))
+        column_count = ROW + 1  # `ROW` is the index of the last column
+        return np.fromiter(self._completed_bars(frame), np.dtype((np.float64, column_count)))
 
     def _completed_bars(self, frame: Frame) -> Iterator[tuple[float, ...]]:
         """Apply a batch of market events, and yield a row of the table for every bar that one of them completes."""

@@ -29,10 +29,16 @@ def on_corporate_action(
     # An action is a duplicate unless it falls on a later day than the last one of its kind.
     previous_action_at = market.actions.get(event.action, 0)
     is_duplicate = event.occurred_at // NS_PER_DAY <= previous_action_at // NS_PER_DAY
-    # The warm-up bars are already adjusted up to `adjusted_until`. Without them, a live book's data begins with it.
-    data_adjusted_until = market.adjusted_until or desk.began_at - 1
-    predates_data = event.occurred_at <= data_adjusted_until
-    if is_duplicate or predates_data or instrument.spec.kind != "spot" or is_delisted(instrument):
+    if is_duplicate:
+        return None
+
+    # An action must not be applied to prices that already reflect it. Warm-up bars do so up to `adjusted_until`. A book
+    # without such bars has no prices from before its start, so it ignores every earlier action.
+    if market.adjusted_until:
+        predates_data = event.occurred_at <= market.adjusted_until
+    else:
+        predates_data = event.occurred_at < desk.began_at
+    if predates_data or instrument.spec.kind != "spot" or is_delisted(instrument):
         return None
     market.actions[event.action] = event.occurred_at
 
@@ -140,6 +146,10 @@ def _emit_effects(desk: Desk, instrument: InstrumentState, event: CorporateActio
 
 def _price_factor_before_first_price(instrument: InstrumentState, event: CorporateActionTaken) -> float:
     """Return the factor by which a corporate action scales past prices, for a book that has only its warm-up bars."""
-    if event.action == "dividend" and event.per_share < instrument.market.close:
-        return 1 - event.per_share / instrument.market.close
+    # A dividend lowers the last close by its amount, unless that would leave no positive price.
+    last_close = instrument.market.close
+    if event.action == "dividend" and event.per_share < last_close:
+        return 1 - event.per_share / last_close
+
+    # A split divides prices by its ratio of new shares to old ones. Any other action has the ratio 1.
     return float(1 / event.ratio)

@@ -24,23 +24,29 @@ def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
 
     # In a backtest, a bar arrives exactly at its end, so there is nothing to wait for.
     last_kind, _, _, _, _, _, _ = market.row
-    if last_kind == BAR and market.bar_delay == 0:
+    sends_live_bars = market.bar_delay != 0  # only a live bar is observed after its end
+    if last_kind == BAR and not sends_live_bars:
         return False
 
     now = desk.now
     bar_ns = desk.bar_s * NS_PER_S
     max_wait_ns = grace_ns(desk.bar_s)
 
-    # The bar that ended last is due if it is still missing, and the market was open during it.
-    missing_since = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
-    last_bar_end = now - (now - missing_since) % bar_ns
-    has_just_ended = missing_since < last_bar_end and now - last_bar_end < max_wait_ns
-    if has_just_ended and instrument.clock.age(last_bar_end - bar_ns, last_bar_end) > 0:  # this age is in trading time
-        return True
+    # Bars follow one another from the start of the first one that has not closed. Find the last that has ended by now.
+    unclosed_bar_start = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
+    ns_since_bar_end = (now - unclosed_bar_start) % bar_ns
+    last_bar_end = now - ns_since_bar_end
+
+    # That bar is due if it is still missing, its wait is not over, and the market was open during it.
+    is_missing = unclosed_bar_start < last_bar_end
+    if is_missing and ns_since_bar_end < max_wait_ns:
+        trading_ns_in_bar = instrument.clock.age(last_bar_end - bar_ns, last_bar_end)
+        if trading_ns_in_bar > 0:
+            return True
 
     # The close of a trading day ends a live feed's bar too, even before its full length.
     calendar = instrument.calendar
-    if market.bar_delay == 0 or not calendar:
+    if not sends_live_bars or not calendar:
         return False
     session_close = calendar.next_close(now - max_wait_ns)
     return bool(market.priced_at < session_close <= now)
@@ -73,11 +79,12 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
         if may_be_catching_up and trading_ns_between(market.closed_until * NS_PER_S, caught_up_at) >= bar_ns:
             return True
 
-        # A feed that also missed the previous bar must not delay every decision.
-        sends_live_bars = market.bar_delay != 0
+        # Only a feed of live bars is awaited. One that also missed the previous bar must not delay every decision.
+        sends_live_bars = market.bar_delay != 0  # only a live bar is observed after its end
         if not sends_live_bars or trading_ns_between(market.priced_at, desk.now) >= 2 * bar_ns:
             continue
 
+        # A price that is still within the wait for its bar is the one that the decision needs.
         has_just_delivered = desk.now - market.priced_at < grace_ns(_last_bar_length_ns(instrument) // NS_PER_S)
         if has_just_delivered:
             continue

@@ -29,7 +29,8 @@ def find_unconfirmed_move(desk: Desk, event: Event, text: str) -> ClaimedMove | 
 
         # Prices can refute a claim only while the market is open, and once the book has measured their recent range.
         is_closed = instrument.calendar and not instrument.calendar.is_open(event.occurred_at)
-        has_price_range = market.bars > min(ANCHOR_BARS, desk.bars_per_day) and market.swing_low > 0.0
+        has_enough_bars = market.bars > min(ANCHOR_BARS, desk.bars_per_day)  # as many as a trend needs, or a day's
+        has_price_range = has_enough_bars and market.swing_low > 0.0  # moves are percentages of the range's prices
         if is_closed or not has_price_range:
             continue
 

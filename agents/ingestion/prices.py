@@ -35,7 +35,9 @@ _TRADE_SIZE_COLUMN = 1
 def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Candle]:
     """Update an instrument's price, bars and built-in indicators with a bar, a trade or a quote.
 
-    Return the bars of the book's length that it completes. A bar for a period that has already closed is not used.
+    Return the bars of the book's length that it completes. A bar for a period that has already closed is not used:
+    `market.closed_until` is the end of the last closed bar, in s. Every tick comes here, so the steps are not split
+    into further calls.
     """
     kind, _, bar_opened_at, occurred_at, observed_at, values, _ = row  # for a tick, the third item is its id
     market = instrument.market
@@ -59,14 +61,15 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
                 start_s = trading_date_of(instrument.calendar, start_s, bar_s)
             end_s = start_s + bar_s
 
-            # The feed's bars replace those that are built from ticks, unless the feed lags behind those.
+            # From now on the book uses the feed's bars and builds none from ticks, unless those are ahead of the feed.
             if end_s >= market.closed_until:
                 market.source = FROM_BARS
                 market.forming = None
 
-            # The bar is a repeat, or ticks have already built it. The last price then counts as no newer than this
-            # bar, so that an old bar blocks entries until the feed is in order again.
-            if start_s + bar_s // 2 < market.closed_until:
+            # A bar that lies mostly in closed time is a repeat, or ticks have already built it. The last price then
+            # counts as no newer than this bar, so that an old bar blocks entries until the feed is in order again.
+            midpoint_s = start_s + bar_s // 2
+            if midpoint_s < market.closed_until:
                 market.priced_at = min(market.priced_at, occurred_at)
                 return ()
             closed_bars = (Candle(start_s, end_s, open_price, high, low, price, volume),)
@@ -89,6 +92,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
         tick = Candle(tick_s, tick_s, price, price, price, price, volume)
         closed_bars = build_bars(market, tick, source, instrument.calendar, bar_s)
 
+    # Whatever its kind, the event gives the last price.
     market.price_before = market.price
     market.seen_at = observed_at
     market.row = row
@@ -127,9 +131,10 @@ def record_regular_bar(
 ) -> None:
     """Update an instrument's price and indicators with a bar of the book's length that arrives exactly at its end.
 
-    This is a backtest's shortcut for `on_market_data`. `row` is the market event that `bar` comes from.
+    This is a backtest's shortcut for `on_market_data`. `row` is the market event that `bar` comes from. `closed_at` is
+    when trading in the bar ended, in ns: for a daily bar, the session's close and not midnight.
     """
-    observed_at = row[4]
+    _, _, _, _, observed_at, _, _ = row
     market.price_before = market.price
     market.price = bar.close
     market.row = row
@@ -148,13 +153,16 @@ def record_bars(desk: Desk, block: BarBlock) -> None:
     """
     # Unless the book keeps averages such as the ATR, only the last two days' bars leave a trace, in the daily ranges.
     # Older bars are merely counted.
-    skipped_count = 0 if desk.measures_bars else max(len(block.starts) - 2 * desk.bars_per_day - 1, 0)
+    needed_count = 2 * desk.bars_per_day + 1  # a range starts from the close of the bar before it
+    skipped_count = 0 if desk.measures_bars else max(len(block.starts) - needed_count, 0)
     starts_s = block.starts[skipped_count:].tolist()
     ends_s = [start_s + desk.bar_s for start_s in starts_s]
 
     # For every instrument, this has five lists: its opens, highs, lows, closes and volumes.
     ohlcv_by_instrument = block.prices[skipped_count:].transpose(1, 2, 0).tolist()
-    last_moment_rows = block.frame.rows(block.hi - len(block.indexes), block.hi)
+    end_row = block.hi  # the frame's first row after the block
+    instrument_count = len(block.indexes)
+    last_moment_rows = block.frame.rows(end_row - instrument_count, end_row)
     last_moment_at = block.times.item(-1)
 
     for instrument_index, ohlcv, last_row in zip(block.indexes, ohlcv_by_instrument, last_moment_rows, strict=True):
@@ -206,8 +214,12 @@ def _update_roll_spreads(desk: Desk, instrument: InstrumentState) -> None:
 
     A gap is stored with the expiring contract, as the next contract's price minus its own.
     """
+    # The future is the expiring contract of one roll, and may be the next contract of another.
     for expiring in instrument, desk.predecessors.get(instrument.name):
-        if not (expiring and expiring.spec.roll_to and desk.now <= expiring.spec.closes_at):
+        if expiring is None or not expiring.spec.roll_to:
+            continue
+        is_roll_over = desk.now > expiring.spec.closes_at
+        if is_roll_over:
             continue
 
         # Prices from different times would add the market's move in between to the gap.

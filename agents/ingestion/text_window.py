@@ -33,10 +33,12 @@ MIN_SHOWN_DELAY_S = 3_600
 
 
 def _instruments_by_text_key(desk: Desk) -> dict[str, dict[str, int]]:
+    """Return the book's instruments by every key under which a text may name them: an id or a base symbol."""
     return by_text_key(desk.instrument_ids)
 
 
 def _distinct_clocks(desk: Desk) -> list[Clock]:
+    """Return the clocks that measure trading time in the book's markets, without repeats."""
     return [*dict.fromkeys(instrument.clock for instrument in desk.instrument_list)]
 
 
@@ -75,8 +77,8 @@ def store_for_prompts(desk: Desk, event: Event, source: str, text: str) -> None:
     max_chars = desk.book.text.max_chars * (FILING_LENGTH_FACTOR if quotable.is_filing else 1)
     quotable.text = cleaned(wording)[:max_chars]
 
-    # A short delay would make a live book's prompts differ from a replay's, which then would not find their answers.
-    # It is kept only for questions that a person requests.
+    # A prompt shows how late a text has arrived. A replay looks up the live book's answers by their prompts, and would
+    # miss them over a few seconds' difference. So a short delay is kept only if the book asks on a person's request.
     delay_s = max(event.observed_at - event.occurred_at, 0) // NS_PER_S
     if delay_s > MIN_SHOWN_DELAY_S or desk.book.analysts.when == "request":
         quotable.delay_s = delay_s
@@ -116,12 +118,13 @@ def add_copying_source(texts: Texts, duplicate: NewsPublished) -> None:
 def _mark_unread(desk: Desk, text: QuotableText) -> None:
     """Give a text the next serial number, and count it as unread for the instruments that it concerns.
 
-    An instrument's bookmark has the number of the last text before its last question, so a higher number is unread.
+    An instrument's bookmark holds the serial number up to which the voters have read, and the count of unread texts.
     """
     texts = desk.texts
     for name in instruments_concerned(desk, text.key):
         bookmark = texts.bookmarks.setdefault(name, Bookmark())
-        # A new text has number 0. A flagged text comes here again when it is vetted, and must not be counted twice.
+        # A flagged text comes here twice: on arrival, still with number 0, and when it is vetted. If the voters have
+        # not read past it in between, it is still in the count.
         is_counted_already = text.number > bookmark.number
         if not is_counted_already:
             bookmark.unread += 1
@@ -168,7 +171,7 @@ def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -
     if not new_text.is_article or new_text.is_filing:
         return new_text.number
 
-    # The first article of a story stands for it.
+    # Only the first article of each story is compared. Its `story` is the serial number that it has itself.
     articles = [text for text in recent_texts if text.key == new_text.key and text.is_vetted and text.is_article]
     originals = [article for article in articles if article.story == article.number and not article.is_filing]
     originals = originals[-MAX_STORIES_COMPARED:]
@@ -184,6 +187,7 @@ def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -
     for original, features, has_same_topic in zip(originals, original_features, topic_matches, strict=True):
         # A source may reuse a standing title, such as "Morning briefing", for different news.
         is_standing_title = original.source == new_text.source and features == new_features
+        # Features miss some of a very long headline, or of one in another script, and the rest may differ.
         are_fully_read = new_features.is_complete and features.is_complete
         if not has_same_topic or not are_fully_read or is_standing_title:
             continue

@@ -76,10 +76,12 @@ def compares_by_similarity(desk: Desk) -> bool:
 
 
 def _trusted_sources(desk: Desk) -> frozenset[str]:
+    """Return the names of the sources that the book trusts, in lower case."""
     return frozenset(source.casefold() for source in desk.book.text.sources)
 
 
 def _trusted_skeletons(desk: Desk) -> frozenset[str]:
+    """Return the trusted sources' names in the form that lookalike spellings share, for detecting impostors."""
     return frozenset(map(skeleton, desk.book.text.sources))
 
 
@@ -120,9 +122,12 @@ def _check_against_news_and_prices(
     if needs_second_source:
         text.doubts = examination.doubts  # "not hacked" must not confirm "hacked"
     confirmed_texts = _corroborating_texts(desk, text, desk.texts.waiting.values())
-    move = price_check.find_unconfirmed_move(desk, event, full_text) if examination.mentions_price_move else None
 
-    # Only recent texts make this one a duplicate.
+    unconfirmed_move = None
+    if examination.mentions_price_move:
+        unconfirmed_move = price_check.find_unconfirmed_move(desk, event, full_text)
+
+    # Only recent texts make this one a duplicate. Its fingerprint is looked up before it is added.
     _drop_expired_texts(desk, text.observed_at)
     _drop_old_fingerprints(desk.texts.fingerprints, desk.book.text, text.observed_at)
     has_known_fingerprint = _is_fingerprint_known(desk, text.fingerprint, text.key)
@@ -130,21 +135,26 @@ def _check_against_news_and_prices(
     if _is_duplicate(desk, text, has_known_fingerprint=has_known_fingerprint, is_second_source=bool(confirmed_texts)):
         return [desk.emit(NewsDiscarded, event.key, event.id, source=text.source, reason="duplicate")]
 
-    if move:
-        market = desk.instruments[move.instrument].market
-        if price_check.has_prices_to_check(market, move):
-            actual_pct = price_check.actual_move_pct(market, move.side)
-            return [_flag(desk, text, full_text, "no_price_move", move.phrase, move_pct=actual_pct)]
+    # A claimed move that prices do not show is false only if the prices up to the text's time have arrived.
+    if unconfirmed_move:
+        market = desk.instruments[unconfirmed_move.instrument].market
+        if price_check.has_prices_to_check(market, unconfirmed_move):
+            actual_pct = price_check.actual_move_pct(market, unconfirmed_move.side)
+            return [_flag(desk, text, full_text, "no_price_move", unconfirmed_move.phrase, move_pct=actual_pct)]
 
-    if needs_second_source and not (confirmed_texts or _corroborating_texts(desk, text, desk.texts.vetted)):
-        return [_flag(desk, text, full_text, "uncorroborated", ", ".join(text.claims))]
+    # The other source may be a text that waits, or one that was vetted before.
+    if needs_second_source:
+        has_second_source = bool(confirmed_texts or _corroborating_texts(desk, text, desk.texts.vetted))
+        if not has_second_source:
+            return [_flag(desk, text, full_text, "uncorroborated", ", ".join(text.claims))]
 
+    # The text has passed, and so have the waiting texts that it confirms.
     outcomes: list[Event] = []
     for confirmed in confirmed_texts:
         del desk.texts.waiting[confirmed.id]
         outcomes.append(_accept(desk, event, confirmed, has_waited=True))
-    if move:
-        _check_price_claim_later(desk, text, full_text, move)
+    if unconfirmed_move:
+        _check_price_claim_later(desk, text, full_text, unconfirmed_move)
     outcomes.append(_accept(desk, event, text, has_waited=False))
     return outcomes
 
@@ -207,13 +217,14 @@ def _is_duplicate(desk: Desk, text: ComparedText, *, has_known_fingerprint: bool
     waiting_texts = [waiting for waiting in desk.texts.waiting.values() if _has_same_claims(waiting, text)]
     is_exact_copy = has_known_fingerprint
 
-    # An original that arrives after its reposts is no duplicate of them. A repost cannot be confirmed, so the claim
-    # would be lost.
+    # An original may arrive after its reposts (retweets), and must not be discarded as their copy: a second source can
+    # confirm only the original, so the claim would never be vetted.
     if not text.is_repost:
         same_wording = [
             earlier for earlier in (*waiting_texts, *desk.texts.vetted) if earlier.fingerprint == text.fingerprint
         ]
-        if same_wording and all(earlier.is_repost for earlier in same_wording):
+        has_only_reposts_before = bool(same_wording) and all(earlier.is_repost for earlier in same_wording)
+        if has_only_reposts_before:
             is_exact_copy = False
         waiting_texts = [waiting for waiting in waiting_texts if not waiting.is_repost]
 
@@ -311,8 +322,9 @@ def _remember_fingerprints(desk: Desk, text: ComparedText, words_only_fingerprin
     """Remember the hash of a text's words, so that a later text with the same words is discarded as a duplicate."""
     _add_fingerprint(desk, text.fingerprint, text.key, text.observed_at)
 
-    # An article's fingerprint includes its numbers, but that of a post which asserts nothing, such as a rise or a hack,
-    # does not. Such an article is remembered without its numbers too, so that a post that repeats it is detected.
+    # The fingerprint of a post leaves out its numbers, unless the post asserts something, such as a rise or a hack.
+    # That of an article always includes them. So that a post which copies an article still matches, an article that
+    # asserts nothing gets a second fingerprint without numbers.
     asserts_something = text.claims or (text.features and text.features.stances)
     if text.is_article and not asserts_something:
         _drop_old_fingerprints(desk.texts.fingerprints, desk.book.text, text.observed_at)

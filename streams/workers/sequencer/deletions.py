@@ -35,7 +35,8 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
     is_on_paper = not book.accounts
     if topic == FILLS:
         has_own_executor = any(account.kind == "own" for account in book.accounts.values())
-        return is_books_partition or is_on_paper or has_own_executor
+        may_have_other_sender = is_on_paper or has_own_executor  # other than Quorum's venue executor
+        return is_books_partition or may_have_other_sender
     if topic == PAPER_FILLS:
         return is_books_partition and is_on_paper
     if topic == EXTERNAL_TARGETS:
@@ -64,8 +65,10 @@ def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
 
 
 def _problem(topic: str) -> str:
+    """Return the words that tell an operator of the deletion of unread records."""
     return f"records of topic {topic} were deleted before they were read"
 
 
 def _advice(topic: str) -> str:
+    """Return what an operator should do after unread records of this topic were deleted."""
     return f"{_REMEDIES.get(topic, 'The book goes on without them')} (docs/runbook.md#deleted-inputs)"

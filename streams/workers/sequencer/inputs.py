@@ -69,6 +69,27 @@ class _Source(msgspec.Struct):
     """The offset at which it has stopped delivering. No backlog waits for it while `fetch_offset` is there."""
 
 
+def _start_offset(
+    partition: tuple[str, int], saved_offset: int | None, first_offset: int, end_offset: int, *, skips_history: bool
+) -> int:
+    """Return where to start reading an input partition whose records reach from `first_offset` to `end_offset`.
+
+    That is usually the `saved_offset`. Without one, it is the partition's end if `skips_history`, and else its start.
+    """
+    if saved_offset is None:
+        return end_offset if skips_history else first_offset
+    if saved_offset <= end_offset:
+        return max(saved_offset, first_offset)  # older records have been deleted
+
+    # The topic was recreated or restored. Old prices and texts are useless, but no fill or command may be missed.
+    topic, number = partition
+    log.info(
+        "an input ends before its saved offset", extra={"topic": topic, "partition": number, "saved": saved_offset}
+    )
+    is_market_data_or_text = topic in PUBLIC
+    return end_offset if is_market_data_or_text else first_offset
+
+
 class InputPartitions:
     """The partitions of some input topics. Only one thread at a time may read them."""
 
@@ -107,17 +128,10 @@ class InputPartitions:
         bounds = bounds_of(kafka, self.partitions, reached=saved_offsets)
         for topic, number in self.partitions:
             first_offset, end_offset = bounds[topic, number]
-            offset = saved_offsets.get((topic, number))
-            if offset is None:
-                # Commands are read from the first record, and so is a partition that was added to a known topic.
-                skips_history = start == "latest" and topic != CONTROL and not offsets.get(topic)
-                offset = end_offset if skips_history else first_offset
-            elif offset > end_offset:
-                # The topic is new or restored. Old prices are useless, but no fill may be missed.
-                where = {"topic": topic, "partition": number, "saved": offset}
-                log.info("an input ends before its saved offset", extra=where)
-                offset = end_offset if topic in PUBLIC else first_offset
-            offset = max(offset, first_offset)  # older records have been deleted
+            # Commands are read from the first record, and so is a partition that was added to a known topic.
+            skips_history = start == "latest" and topic != CONTROL and not offsets.get(topic)
+            saved_offset = saved_offsets.get((topic, number))
+            offset = _start_offset((topic, number), saved_offset, first_offset, end_offset, skips_history=skips_history)
 
             cluster_topic = kafka.name(topic)
             self._sources[cluster_topic, number] = _Source(
@@ -184,7 +198,10 @@ class InputPartitions:
         self._find_awaited_sources()
 
     def _find_awaited_sources(self) -> None:
-        """Find the partitions that the backlog must wait for, except blocked ones, and restart the idle timeout."""
+        """Find the partitions whose backlog has not been fetched completely, and restart the timeout for them.
+
+        A partition that has once run into that timeout is not awaited again until it moves past its `blocked_offset`.
+        """
         self._awaited_sources = [
             source
             for source in self._sources.values()
@@ -236,14 +253,10 @@ class InputPartitions:
     def _fetch(self, wait_s: float) -> None:
         """Fetch more records into the buffer, sort it by time, and update which partitions the backlog waits for."""
         self._reader.watch.check()  # raises if an input topic has been recreated
-        messages = self._consumer.consume(MAX_RECORDS, 0)
-        if not messages and wait_s:
-            first_message = self._consumer.poll(wait_s)  # `consume` would wait for a full batch
-            if first_message is not None:
-                messages = [first_message, *self._consumer.consume(MAX_RECORDS - 1, 0)]
+        messages = self._consume(wait_s)
         self._was_fetch_full = len(messages) >= MAX_RECORDS
 
-        offset_sum_before = sum(source.fetch_offset for source in self._awaited_sources)
+        awaited_offset_sum = sum(source.fetch_offset for source in self._awaited_sources)
         self._add_to_buffer(messages)
         if time.monotonic() - self._topics_checked_s > CHECK_EVERY_S:
             self._raise_if_truncated()
@@ -254,9 +267,25 @@ class InputPartitions:
             self.extend_backlog(self.current_ends())
             self._next_backlog_search_s = time.monotonic() + CHECK_EVERY_S
 
-        # The backlog waits for its partitions only as long as one of them makes progress.
-        if offset_sum_before != sum(source.fetch_offset for source in self._awaited_sources):
+        self._update_awaited_sources(awaited_offset_sum)
+
+    def _consume(self, wait_s: float) -> list[Any]:
+        """Return the Kafka messages that have arrived. If there are none, wait up to `wait_s` for the first."""
+        messages = self._consumer.consume(MAX_RECORDS, 0)
+        if not messages and wait_s:
+            first_message = self._consumer.poll(wait_s)  # `consume` would wait for a full batch
+            if first_message is not None:
+                messages = [first_message, *self._consumer.consume(MAX_RECORDS - 1, 0)]
+        return messages
+
+    def _update_awaited_sources(self, offset_sum_before_fetch: int) -> None:
+        """Stop waiting for the partitions whose backlog is fetched, and for the others if none has moved for too long.
+
+        Offsets only grow, so a change in the sum of the awaited partitions' offsets shows that one of them has moved.
+        """
+        if offset_sum_before_fetch != sum(source.fetch_offset for source in self._awaited_sources):
             self._backlog_progressed_s = time.monotonic()
+
         self._awaited_sources = [source for source in self._awaited_sources if source.fetch_offset < source.backlog_end]
         if self._awaited_sources and time.monotonic() - self._backlog_progressed_s > IDLE_TIMEOUT_S:
             self._stop_awaiting_blocked()
@@ -299,7 +328,11 @@ class InputPartitions:
                 raise KafkaError(f"topic {source.topic} was recreated or truncated while it was being read")
 
     def _add_to_buffer(self, messages: Sequence[Any]) -> None:
-        """Append fetched Kafka messages to the buffer, each with the time by which it is merged."""
+        """Append fetched Kafka messages to the buffer, each with the time by which it is merged.
+
+        Marks of a partition's end, redelivered records, records with forged offsets and copies of journaled records are
+        left out. Every tick passes through the loop, so its steps are not split into further calls.
+        """
         sources = self._sources
         append_to_buffer = self._buffer.append
         refetching = set[int]()  # the `id` of each source whose remaining messages will be fetched again
@@ -334,8 +367,10 @@ class InputPartitions:
             value = message.value()
             _, written_ms = message.timestamp()
             head = head_of(value)
+
+            # A partition's merge time never goes back, so that its records keep their order.
             if head.observed_at > source.merge_time:
-                # A record cannot have been observed after it was written, even if it claims so.
+                # A record cannot have been observed after it was written, whatever it claims. It gets 1 s of leeway.
                 latest_plausible = written_ms * NS_PER_MS + NS_PER_S
                 if head.observed_at <= latest_plausible:
                     source.merge_time = head.observed_at

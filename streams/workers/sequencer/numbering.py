@@ -69,8 +69,9 @@ class JournalNumbering:
 
         The book's time does not advance, because inputs from before the present may still follow.
         """
+        clock_event = self.clock_event(book, now=self.last_times.get(book, 0))
+
         # Several moments can end at the same time, so the id also gets the sequence number.
-        clock_event = self.clock_event(book, now=0)
         clock_event = msgspec.structs.replace(clock_event, id=f"{clock_event.id}/{self.seqs[book] + 1}")
         records.append(self.next_record(clock_event, book))
 
@@ -80,7 +81,8 @@ class JournalNumbering:
         A clock event, a `BacklogFound` or both may be inserted before it.
         """
         # A command must take effect before the next input, even if both have waited through an outage.
-        follows_command = self._command_seqs.pop(book, -1) == self.seqs.get(book)
+        command_seq = self._command_seqs.pop(book, None)
+        follows_command = command_seq is not None and command_seq == self.seqs.get(book)
         if follows_command and type(event) is not ClockTicked:
             self.end_moment(book, records)
 
@@ -98,7 +100,8 @@ class JournalNumbering:
     def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, is_old_price: bool) -> None:
         """Append a `BacklogFound` to `records` if `event` begins a backlog: the desk then opens nothing until `now`.
 
-        That is the case for an old price or after an outage, unless the previous `BacklogFound` covers the event.
+        That is the case for an old price or after an outage, unless the previous `BacklogFound` covers the event. New
+        settings never begin a backlog; they may be the record that creates the book, which has to be its first.
         """
         book_time = self.last_times.get(book, 0)  # 0 for a new book
         previous_until = self._backlog_until.get(book, 0)
@@ -107,9 +110,10 @@ class JournalNumbering:
         if is_covered or type(event) is BookChangeRequested:
             return
 
-        # A new book has no time yet, so the age of its first event counts.
-        current_until = max(book_time, previous_until) or event.observed_at
-        is_after_outage = now - current_until > BEHIND_NS
+        # An outage is a long time that neither the journal nor the previous `BacklogFound` covers. A new book has
+        # neither, so the age of its first event counts.
+        uncovered_since = max(book_time, previous_until) or event.observed_at
+        is_after_outage = now - uncovered_since > BEHIND_NS
         if not (is_after_outage or is_old_price):
             return
 

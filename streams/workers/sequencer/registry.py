@@ -131,12 +131,13 @@ class Registry(WorkerService):
 
     def _update_file(self, change: BookChanged) -> None:
         """Record what a book's file said at this change, so that a later start can tell whether it was edited."""
-        # The first settings stand for the file until a change brings the compressed file along.
-        self.files = {change.book: file_of(change.settings)} | self.files
+        # A change may carry the book's file, compressed. Until one does, the book's first settings stand for the file.
+        first_file = {change.book: file_of(change.settings)}
+        self.files = first_file | self.files  # a file that is already recorded wins
         if not change.file:
             return
 
-        with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
+        with suppress(zlib.error, UnicodeError, BookError):  # a damaged file must not stop the book
             max_bytes = 4 * MAX_SETTINGS_CHARS  # UTF-8 takes up to four bytes for a character
             text = zlib.decompressobj().decompress(change.file, max_bytes).decode()
             self.files = self.files | {change.book: file_of(text)}
@@ -188,15 +189,16 @@ class ServiceForBooks(WorkerService):
 
 
 def _idle() -> Turns:
+    """Pause forever, in place of a service that no book needs."""
     while True:
         yield POLL_S
 
 
 def file_of(settings: str) -> Book:
-    """Return the book that this release would read from the file behind these stored settings, if nobody edited it.
+    """Convert a book's stored settings to what this release would read from the unedited file that they came from.
 
-    Comparing that with the real file shows the user's edits. A default that has changed between releases is no edit,
-    so a running book keeps its rates and its size. Raises BookError.
+    An older release may have stored other defaults than this one fills in. After the conversion, any difference from
+    the real file is an edit by the user, and a changed default does not alter a running book. Raises BookError.
     """
     book = as_read_now(book_of(settings))
     if is_current(settings):

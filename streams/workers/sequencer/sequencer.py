@@ -73,11 +73,12 @@ def books_to_decide(records: Sequence[Event], *, is_behind: bool) -> set[str]:
     if is_behind:
         return books
 
-    # A bar observed exactly at its close does not count, because the desk would then not wait for other instruments'
-    # bars of the same time.
+    # A desk knows a live bar by its delay, and then waits for the other instruments' bars of the same time. After a bar
+    # without delay it would not wait, and would decide on only some of them.
     last_records = {record.book: record for record in records}
     for book, record in last_records.items():
-        if type(record) is not BarClosed or record.observed_at > record.occurred_at:
+        is_bar_without_delay = type(record) is BarClosed and record.observed_at <= record.occurred_at
+        if not is_bar_without_delay:
             books.add(book)
     return books
 
@@ -258,16 +259,7 @@ class Sequencer(WorkerService):
 
         With books, this reads all inputs until the last book has retired. Without, it reads only the pending commands.
         """
-        self._open_journal()
-        self._registry_books = None  # forces a refresh, because the books depend on the journal's checkpoint
-        self._refresh_books()
-        reads_all_inputs = self._needs_all_inputs()
-        self._raise_if_journal_is_lost()
-        self._report_crash()
-        self._journal_clock = JournalClock(self._worker_clock, max(self._journal.last_times.values(), default=0))
-        if not reads_all_inputs:
-            self._set_offsets_for_next_book()
-
+        reads_all_inputs = self._take_over()
         inputs = Subscription(
             self._kafka,
             self._readers,
@@ -281,6 +273,7 @@ class Sequencer(WorkerService):
             self._backlog_checked_at = self._journal_clock()
             inputs.connect(self._start)
             while True:
+                # The subscription ends when a first book starts or the last one retires, or with nothing left to read.
                 self._refresh_books()
                 needs_other_topics = self._needs_all_inputs() != reads_all_inputs
                 has_read_all_commands = not reads_all_inputs and not inputs.is_behind
@@ -296,6 +289,23 @@ class Sequencer(WorkerService):
             inputs.close()
             self._journal.close()
             self._meter.forget()
+
+    def _take_over(self) -> bool:
+        """Open the journal, and restore its books, time and offsets. Return whether to read more than commands."""
+        self._open_journal()
+        self._registry_books = None  # forces a refresh, because the books depend on the journal's checkpoint
+        self._refresh_books()
+        reads_all_inputs = self._needs_all_inputs()
+
+        self._raise_if_journal_is_lost()
+        self._report_crash()
+
+        # The books' time must not go back, even if this worker's clock is behind that of the previous writer.
+        newest_record_at = max(self._journal.last_times.values(), default=0)
+        self._journal_clock = JournalClock(self._worker_clock, newest_record_at)
+        if not reads_all_inputs:
+            self._set_offsets_for_next_book()
+        return reads_all_inputs
 
     def _open_journal(self) -> None:
         """Take the journal over from any other writer, and find out where its inputs continue."""
@@ -321,7 +331,8 @@ class Sequencer(WorkerService):
         if self._journal.seqs:
             return
         progress_by_book = newest_progress(self._kafka, self._partition, self._start_times)
-        for book, progress in progress_by_book.items():
+        if progress_by_book:
+            book, progress = next(iter(progress_by_book.items()))  # one book is proof enough
             raise KafkaError(
                 f"topic {JOURNAL}, partition {self._partition} is empty, but a desk has processed entry "
                 f"{progress.seq:,} of {book}; restore the topic with `quorum ops lake restore`, or rename the book"
@@ -363,13 +374,8 @@ class Sequencer(WorkerService):
 
     def _journal_inputs(self, inputs: Subscription) -> None:
         """Journal the available inputs, add clock events if they are due, and write everything in one transaction."""
-        # 1. Read. A sequencer that is not behind first gathers inputs, and waits no longer than its next clock event.
-        wait_s = WAIT_S
-        gather_s = 0.0
-        if not inputs.is_behind:
-            wait_s = min(max((self._next_clock_at - self._journal_clock()) / NS_PER_S, 0.0), WAIT_S)
-            gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
-        raw_records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._instruments)
+        # 1. Read.
+        raw_records = self._poll_inputs(inputs)
         now = self._journal_clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
 
@@ -384,10 +390,46 @@ class Sequencer(WorkerService):
             inputs.partitions_with_deletions.clear()
         for raw in raw_records:
             self._journal_or_refuse(raw, now, latest_plausible, journaled)
-        busy_book_count = len(self._journal.seqs.items() - seqs_before.items())
+        busy_book_count = len(self._journal.seqs.items() - seqs_before.items())  # the books that have got records
 
-        # 3. Clock events that move the time wait until no older records are left on the inputs. But only a clock event
-        # makes a desk place orders, so one follows at once after any input that may call for some.
+        # 3. Let the desks decide, and the strategies answer.
+        self._append_clock_events(inputs, now, journaled)
+        if journaled and not inputs.is_behind:
+            self._ask_strategies(journaled, now, latest_plausible)
+        self._meter.processed(raw.topic for raw in raw_records)
+
+        # 4. Commit, and find out how long to gather inputs for the next transaction.
+        # Only the commit is timed, because gathering inputs for longer saves commits but no work on records.
+        began_s = time.monotonic()
+        is_checkpoint_due = began_s > self._written_s + SAVE_S
+        if journaled or self._dead_letters or self._alerts or is_checkpoint_due:
+            self._commit(journaled)
+        if busy_book_count > 0:
+            self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_book_count)
+
+    def _poll_inputs(self, inputs: Subscription) -> list[RawRecord]:
+        """Return the input records for the next transaction.
+
+        A sequencer that is not behind first lets inputs gather, so that it needs fewer transactions. If none have come,
+        it waits for one, but no longer than until its next clock event.
+        """
+        wait_s = WAIT_S
+        gather_s = 0.0
+        if not inputs.is_behind:
+            until_clock_event_s = (self._next_clock_at - self._journal_clock()) / NS_PER_S
+            wait_s = min(max(until_clock_event_s, 0.0), WAIT_S)
+            gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
+
+        # The sequencer that refuses invalid records for all must also see the prices of other instruments.
+        instrument_filter = None if self._refuses_for_all else self._instruments
+        return inputs.poll(wait_s, gather_s, instrument_filter)
+
+    def _append_clock_events(self, inputs: Subscription, now: int, journaled: list[Event]) -> None:
+        """Append clock events to `journaled`, because only those make a desk place orders.
+
+        Every `TICK_NS`, all books get one that moves their time to `now`, unless older records are left on the inputs.
+        Otherwise, the books whose new records may call for orders get one that ends the moment and leaves the time.
+        """
         self._look_for_backlog(inputs, now)
         if not inputs.is_behind and now >= self._next_clock_at:
             for book in self._start_times:
@@ -397,17 +439,6 @@ class Sequencer(WorkerService):
         else:
             for book in sorted(books_to_decide(journaled, is_behind=inputs.is_behind) & self._start_times.keys()):
                 self._journal.end_moment(book, journaled)
-        if journaled and not inputs.is_behind:
-            self._ask_strategies(journaled, now, latest_plausible)
-        self._meter.processed(raw.topic for raw in raw_records)
-
-        # 4. Commit, and find out how long to gather inputs for the next transaction.
-        began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
-        is_checkpoint_due = began_s > self._written_s + SAVE_S
-        if journaled or self._dead_letters or self._alerts or is_checkpoint_due:
-            self._commit(journaled)
-        if busy_book_count > 0:
-            self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_book_count)
 
     def _look_for_backlog(self, inputs: Subscription, now: int) -> None:
         """Ask Kafka where the inputs end if this sequencer was held up, so that `inputs.is_behind` can be trusted."""
@@ -531,12 +562,16 @@ class Sequencer(WorkerService):
 
         `latest_plausible` is the latest time that could be true.
         """
-        # A new book's strategy may answer before other partitions know the book. Its answer's id begins with the book.
         head = head_of(raw.value)
         book = head.named_book
-        is_strategy_answer = raw.topic == TARGETS and letter.key.startswith(f"{book}/")
-        if is_strategy_answer and not (self._intake.is_active_book(book) or self._is_for_partition(head)):
-            return
+
+        # A new book's strategy may answer before this sequencer has heard of the book. If the book belongs to another
+        # partition, the answer may well be valid there, so it gets no dead letter here.
+        is_strategy_answer = raw.topic == TARGETS and letter.key.startswith(f"{book}/")  # its id begins with the book
+        if is_strategy_answer:
+            is_known_or_assigned = self._intake.is_active_book(book) or self._is_for_partition(head)
+            if not is_known_or_assigned:
+                return
 
         # One sequencer refuses for all. But it does not read the others' commands and prices, and by its clock a
         # record may not be from the future.

@@ -105,13 +105,15 @@ def build_bars(
     the same period. Only the best is used, so that a bar neither mixes them nor counts volume twice.
     """
     if source == FROM_SHORTER_BARS:
-        # A shorter bar must divide the book's bars evenly, and must not overlap the last one that was counted.
+        # A shorter bar must divide the book's bars evenly, and must not overlap the previous shorter bar, whose end
+        # is kept in `parts_until`.
         divides_evenly = bar_s % (tick_or_bar.end - tick_or_bar.start) == 0
         if not divides_evenly or tick_or_bar.start < market.parts_until:
             return []
         market.parts_until = tick_or_bar.end
 
-    # A worse source takes over only once the better one has been silent for two bars. Quotes never do.
+    # A worse source takes over only once the better one has been silent for two bars, plus the time that a bar may be
+    # late. Quotes never take over: a market without trades or bars then simply gets no bars.
     if source < market.source:
         covered_until_s = market.forming.end if market.forming else market.closed_until
         is_better_source_silent = tick_or_bar.start >= covered_until_s + 2 * bar_s + LATE_BAR_S

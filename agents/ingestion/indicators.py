@@ -76,7 +76,8 @@ def _update_averages(market: MarketState, bar: Candle | Bar, earlier_bars: int, 
     close = bar.close
     is_first_bar = earlier_bars == 0
 
-    # The anchors are the last two of every thirtieth close. `regime_of` measures a trend from the older one.
+    # Every thirtieth close is kept as an anchor, along with the one before. The older anchor is thus 30 to 59 bars
+    # old, and `regime_of` can measure a trend from it without a list of closes.
     if earlier_bars % ANCHOR_BARS == 0:
         market.anchor_before = close if is_first_bar else market.anchor
         market.anchor = close
@@ -88,12 +89,13 @@ def _update_averages(market: MarketState, bar: Candle | Bar, earlier_bars: int, 
         market.atr = bar.high - bar.low
         return
 
+    # The newest of n values weighs 1 / n in a plain mean, and 2 / (period + 1) in an EMA.
     fast_weight = 1.0 / (earlier_bars + 1) if earlier_bars < periods.ema_fast else 2.0 / (periods.ema_fast + 1.0)
     slow_weight = 1.0 / (earlier_bars + 1) if earlier_bars < periods.ema_slow else 2.0 / (periods.ema_slow + 1.0)
     market.ema_fast += (close - market.ema_fast) * fast_weight
     market.ema_slow += (close - market.ema_slow) * slow_weight
 
-    # The RSI compares the average gain with the average loss.
+    # The RSI compares the average gain with the average loss. Like the ATR, it uses Wilder's weight, 1 / period.
     previous_close = market.close_before
     change = close - previous_close
     gain = change if change > 0.0 else 0.0  # noqa: FURB136 - `max` is slower
@@ -109,6 +111,7 @@ def _update_averages(market: MarketState, bar: Candle | Bar, earlier_bars: int, 
     atr_weight = 1.0 / earlier_bars if earlier_bars < periods.atr else 1.0 / periods.atr
     market.atr = previous_atr + (true_range - previous_atr) * atr_weight
 
+    # The recent variance forgets old returns quickly, and the usual one slowly. Their ratio shows turbulence.
     bar_return = market.move
     decay = 0.0 if is_second_bar else periods.volatility_decay
     market.variance = decay * market.variance + (1.0 - decay) * bar_return * bar_return

@@ -48,7 +48,11 @@ def on_event(desk: Desk, event: Event) -> Sequence[NewsVetted]:
 
 def is_moment_incomplete(desk: Desk) -> bool:
     """Return whether a live bar of this moment, or a paper fill at its price, has yet to arrive."""
-    return are_bars_due(desk, desk.instruments) or (desk.watches_losses and are_fills_due(desk))
+    if are_bars_due(desk, desk.instruments):
+        return True
+
+    # Until that fill, equity may include only one side of a new hedge. That matters only if a breaker watches losses.
+    return desk.watches_losses and are_fills_due(desk)
 
 
 def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
@@ -58,9 +62,11 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
 
     market = instrument.market
     indicators.recompute_indicators(desk, market, bars=())
+
+    # Building bars starts afresh, from whatever market data comes next.
     market.forming = None
-    market.closed_until = 0
-    market.parts_until = 0
+    market.closed_until = 0  # the end of the last closed bar
+    market.parts_until = 0  # the end of the last shorter bar that was merged into one
     market.source = NO_SOURCE
 
 

@@ -57,7 +57,8 @@ def _examine(text: str, headline: str, *, is_article: bool, compares_by_similari
     claims = claims_in(text_words) if compares_by_similarity else ()
 
     # Words contain no digits or question marks. By words alone, "up 2%" would duplicate "up 20%", and "Hacked?" would
-    # duplicate "Hacked". Numbers in a post without a stance are left out: many accounts just repeat the price.
+    # duplicate "Hacked". So the fingerprint also has the numbers and the stances: what the headline asserts, such as
+    # `up` or `maybe`. Numbers in a post without a stance are left out, because many accounts just repeat the price.
     fingerprint_tokens = list(text_words)
     if features and features.stances:
         fingerprint_tokens += [*features.stances, *features.numbers]
@@ -82,4 +83,5 @@ _examine_cached = lru_cache(MAX_CACHED_TEXTS)(_examine)
 
 
 def _fingerprint(tokens: list[str]) -> str:
+    """Return a short hash of a text's words, by which exact duplicates are recognized."""
     return blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()

@@ -48,7 +48,11 @@ def with_bare_words(text: str) -> str:
 
 
 def _rule(name: str, weight: int, *alternatives: str, cues: list[str]) -> InjectionPattern:
-    """Build a rule from alternative regular expressions. An item of `cues` is a group of strings, joined by `|`."""
+    """Build a rule that adds `weight` to a text's injection score if one of the regular expressions matches.
+
+    `cues` is a quick test before the slow expressions: each item lists strings, joined by `|`, of which a matching
+    text must contain at least one.
+    """
     cue_groups = tuple(tuple(group.split("|")) for group in cues)
     return InjectionPattern(name, weight, re.compile("|".join(alternatives)), cue_groups)
 
@@ -237,6 +241,8 @@ SPACED_OUT_WEIGHT = 3
 MIN_BLOB_CHARS = 24
 _BASE64 = re.compile(rf"(?<![A-Za-z0-9+/=_-])[A-Za-z0-9+/_-]{{{MIN_BLOB_CHARS},}}={{0,2}}(?![A-Za-z0-9+/=_-])")
 _HEX = re.compile(r"(?<![0-9A-Fa-f])(?:0x)?((?:[0-9A-Fa-f]{2}){16,})(?![0-9A-Fa-f])")
+MIN_READABLE_BYTES = 12
+"""The length of about two words."""
 BLOB_WEIGHT = 3
 """Weight of a base64 or hexadecimal blob that decodes to readable text. Hashes and addresses do not."""
 
@@ -307,4 +313,5 @@ def _from_base64(blob: str) -> bytes:
 
 def _is_readable(data: bytes) -> bool:
     """Return whether data is readable text: printable ASCII with a space in it."""
-    return len(data) >= 12 and b" " in data and data.isascii() and data.decode().isprintable()  # noqa: PLR2004 # two words
+    has_two_words = len(data) >= MIN_READABLE_BYTES and b" " in data
+    return has_two_words and data.isascii() and data.decode().isprintable()

@@ -108,6 +108,18 @@ def _awaits_answer(desk: Desk, request: Repeatable, records: Sequence[Event]) ->
     return order is not None and not (order.is_accepted or order.has_filled)
 
 
+def _halt_reason(trip: BreakerTripped, trip_index: int, events: Sequence[Event]) -> str:
+    """Return the text of the alert that came with a breaker's trip, or the trip's `reason` if it has no alert.
+
+    The trip is at `trip_index` in the desk's `events`, and its alert is next to it.
+    """
+    # A breaker that measures something against a limit first trips, and then alerts with the measurement. One without
+    # a limit, as for a difference from the venue, first alerts about the problem.
+    alert_index = trip_index + 1 if trip.limit else trip_index - 1
+    alert = events[alert_index] if 0 <= alert_index < len(events) else None
+    return alert.text if type(alert) is AlertRaised else trip.reason
+
+
 class BookRunner:
     """Runs one book on this worker. After the first failure, the book processes no more records."""
 
@@ -201,16 +213,18 @@ class BookRunner:
             self._executor_watch.track(desk, record, events)
             self._track_halts(events)
 
-        # A strategy says in each answer how many bars it still needs. Until a new one has answered, it needs one.
+        # A strategy says in each answer how many bars it still needs to warm up.
         if type(record) is TargetsStated:
             self._strategy_bars_needed = record.bars_needed
         elif desk is not desk_before and desk:
-            has_new_strategy = desk_before is None or strategy_settings(desk_before.book) != strategy_settings(
-                desk.book
-            )
-            if has_new_strategy:
-                self._strategy_bars_needed = 1 if desk.awaits_answers else 0
+            self._on_new_settings(desk_before, desk)
         return events
+
+    def _on_new_settings(self, old_desk: Desk | None, new_desk: Desk) -> None:
+        """Start counting the strategy's warm-up again if new settings have changed the strategy, or are the first."""
+        if old_desk is None or strategy_settings(old_desk.book) != strategy_settings(new_desk.book):
+            # A strategy that answers every bar is not known to be warm before its first answer, which takes one bar.
+            self._strategy_bars_needed = 1 if new_desk.awaits_answers else 0
 
     def _track_halts(self, events: Sequence[Event]) -> None:
         """Remember why a breaker has halted the whole book, until it is reset. `events` follow from one record."""
@@ -218,11 +232,7 @@ class BookRunner:
             if type(event) is BreakerReset and event.key == self.name:
                 self._halt_reasons.pop(event.rule, None)
             elif type(event) is BreakerTripped and event.key == self.name and event.response in HALTING:
-                # The breaker's alert says it best. A breaker with a limit alerts after its trip, and any other before.
-                alert_index = index + 1 if event.limit else index - 1
-                alert = events[alert_index] if 0 <= alert_index < len(events) else None
-                reason = alert.text if type(alert) is AlertRaised else event.reason
-                self._halt_reasons.setdefault(event.rule, reason)
+                self._halt_reasons.setdefault(event.rule, _halt_reason(event, index, events))
 
     def reminders(self) -> list[Event]:
         """Return the requests that the executor should get again, and the alerts about it that are due."""
@@ -339,8 +349,11 @@ class BookRunner:
             len(instrument.orders.working) + len(instrument.orders.protective) for instrument in instruments
         )
         stalled_orders = self._executor_watch.stalled_orders(desk) if desk else []
-        with_stalled_orders = dict.fromkeys(instrument.name for instrument, _ in stalled_orders)
+        names_with_stalled_orders = dict.fromkeys(instrument.name for instrument, _ in stalled_orders)
         traded_by_hand = [instrument.name for instrument in instruments if instrument.goal.is_manual]
+
+        # A book without accounts looks like paper trading, so the report says if the user's own executor trades it.
+        has_undeclared_executor = bool(desk and desk.has_outside_executor and not desk.book.accounts)
 
         # The lists of instruments are limited, because a report is published after almost every fetch.
         return processed(
@@ -357,8 +370,8 @@ class BookRunner:
             positions=positions if len(positions) <= MAX_NAMED_INSTRUMENTS else None,
             working_orders=open_order_count,
             unanswered_since=self._executor_watch.unanswered_since(desk) if desk else 0,
-            stalled=tuple(with_stalled_orders)[:MAX_NAMED_INSTRUMENTS],
-            own_executor=bool(desk and desk.has_outside_executor and not desk.book.accounts),
+            stalled=tuple(names_with_stalled_orders)[:MAX_NAMED_INSTRUMENTS],
+            own_executor=has_undeclared_executor,
             halts=dict(self._halt_reasons) or None,
             unbooked=unbooked or None,
             manual=tuple(traded_by_hand[:MAX_NAMED_INSTRUMENTS]),
@@ -381,7 +394,7 @@ class BookRunner:
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
             " saves its state, then start this one"
         )
-        # The failure is put after the published progress, because one before it would count as overcome.
+        # The status hides a failure at a record that the desk has reported as processed. So this one names the next.
         return StoppedError("software", published.id, published.seq + 1, reason)
 
     @property

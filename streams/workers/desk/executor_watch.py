@@ -136,21 +136,31 @@ class ExecutorWatch(msgspec.Struct):
             else:
                 self.should_end_at.pop(order.id, None)
 
-    def _pop_due_repeats(self, desk: Desk) -> list[Event]:
-        """Return the unanswered exits, and cancels of closing orders, that are due to be sent again. Schedule the next.
+    def _unanswered_closing_requests(self, desk: Desk) -> list[tuple[Event, int]]:
+        """Return the unanswered exits and cancels that keep a position open, each with the time its answer was due.
 
-        The desk sends no other exit until they are answered, so losing one would leave a position open. They keep their
-        ids, so no executor acts on one twice.
+        The desk sends no other exit until they are answered.
         """
         owed: list[tuple[Event, int]] = [
             (request, owed_since) for request, owed_since in self._owed_answers(desk) if request.role == "exit"
         ]
-        if not desk.is_simulated:
-            for _, order in _open_orders(desk):
-                is_closing = order.params.role == "exit" or order.has_stalled
-                if is_closing and order.id in self.pending_cancels:
-                    cancel = self.pending_cancels[order.id]
-                    owed.append((cancel, cancel.observed_at))
+        if desk.is_simulated:
+            return owed
+
+        for _, order in _open_orders(desk):
+            # An order such as a stop `has_stalled` if it is being canceled for not closing the position in time.
+            is_closing = order.params.role == "exit" or order.has_stalled
+            if is_closing and order.id in self.pending_cancels:
+                cancel = self.pending_cancels[order.id]
+                owed.append((cancel, cancel.observed_at))
+        return owed
+
+    def _pop_due_repeats(self, desk: Desk) -> list[Event]:
+        """Return the unanswered exits and cancels that are due to be sent again, and schedule their next repeats.
+
+        Losing one would leave a position open. They keep their ids, so no executor acts on one twice.
+        """
+        owed = self._unanswered_closing_requests(desk)
 
         # Requests that have been answered leave the schedule, and new ones get their first time.
         self.next_repeat_at = {

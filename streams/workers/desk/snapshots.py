@@ -20,6 +20,7 @@ from quorum.streams.transports.kafka.records import header_of, heads_of, read_tr
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import OFFSET
+from quorum.streams.transports.raw_records import RecordHead
 
 DELIVERY_TIMEOUT_MS = 20_000
 FLUSH_TIMEOUT_S = 5.0
@@ -61,8 +62,9 @@ def restore(
 
     A book without a snapshot resumes at its first record. The topic is read once for all books, from its end.
 
-    With `before`, snapshots that resume at a later offset are skipped. `since_upgrade` exempts the snapshot taken at
-    the last software upgrade, because this version cannot repeat the decisions before it.
+    To replay from an earlier point, give the journal offset `before`: snapshots that resume later are then skipped.
+    With `since_upgrade`, the snapshot of the last software upgrade is used even so, because this version cannot repeat
+    the decisions before it.
     """
     if not books:
         return {}
@@ -78,15 +80,19 @@ def restore(
             continue
 
         key = unrestored.get(raw_key.removesuffix(UPGRADE.encode()))
+        if key is None:  # the book is restored already, or is not asked for
+            continue
+
         offset = resume_offset(header_of(message, OFFSET))  # -1 if the snapshot does not say
         is_early_enough = before is None or 0 <= offset <= before
-        is_exempt = since_upgrade and raw_key.endswith(UPGRADE.encode())
-        if key is None or not (is_early_enough or is_exempt):
+        is_wanted_upgrade_snapshot = since_upgrade and raw_key.endswith(UPGRADE.encode())
+        if not (is_early_enough or is_wanted_upgrade_snapshot):
             continue
 
         # The state of a desk or a strategy is useless if the journal no longer has the record that it reflects.
         saved = read_trusted(message, StateSaved)
-        if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, offset):
+        is_desk_or_strategy = topic != ACCOUNTS  # that topic has the paper executor's states
+        if saved and is_desk_or_strategy and not is_in_journal(kafka, key, saved.seq, saved.observed_at, offset):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
 
@@ -141,25 +147,34 @@ def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: i
         return False
 
     # The book's last record before the offset must not be newer than the snapshot.
-    messages_before = [*read_partition(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)]
-    newest_first = (head for message in reversed(messages_before) for head in reversed(heads_of(message)))
-    previous = next((head for head in newest_first if head.book == book), None)
+    previous = _last_record_before(kafka, book, offset)
     if previous and previous.seq > seq:
         return False
 
-    # The first record that is newer than the snapshot must follow it without a gap, and the times must agree.
+    # From the offset on, the journal may still have records that the snapshot reflects. Find the first that it lacks.
     for message in read_partition(kafka, JOURNAL, partition, offset):
         for head in heads_of(message):
             if head.book != book:
                 continue
-            if head.seq > seq:
-                is_next = head.seq == seq + 1
-                times_agree = previous.observed_at == observed_at if previous else head.observed_at >= observed_at
-                return is_next and times_agree
-            previous = head
+            if head.seq <= seq:
+                previous = head
+                continue
+
+            # It must follow without a gap, and the record before it must have the snapshot's time. If that one lies too
+            # far back to be found, it is enough that time does not go back.
+            is_next = head.seq == seq + 1
+            times_agree = previous.observed_at == observed_at if previous else head.observed_at >= observed_at
+            return is_next and times_agree
 
     # No newer record exists, so the book's last one must be the snapshot's.
     return previous is None or (previous.seq, previous.observed_at) == (seq, observed_at)
+
+
+def _last_record_before(kafka: Kafka, book: str, offset: int) -> RecordHead | None:
+    """Return the head of a book's last journal record before `offset`; None if it has none in `LOOK_BACK_OFFSETS`."""
+    messages = [*read_partition(kafka, JOURNAL, partition_of(book), max(0, offset - LOOK_BACK_OFFSETS), offset)]
+    newest_first = (head for message in reversed(messages) for head in reversed(heads_of(message)))
+    return next((head for head in newest_first if head.book == book), None)
 
 
 def resume_offset(header: str | bytes | None) -> int:

@@ -5,8 +5,10 @@ or whether a stop rests at the venue.
 """
 
 from collections.abc import Iterator, Mapping
+from decimal import Decimal
 
 from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.breakers import Restriction
 from quorum.projection.state import State, kind_of_money, price_state
 from quorum.schemas.base import venue_of
@@ -54,6 +56,7 @@ def _state(desk: Desk, progress: JournalProcessed) -> State:
 
 
 def _is_halted(restrictions: Mapping[str, Restriction]) -> bool:
+    """Return whether a circuit breaker has halted trading, given the restrictions of a book or an instrument."""
     return any(
         restriction.source == "breaker" and restriction.response in HALTING for restriction in restrictions.values()
     )
@@ -65,13 +68,7 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
         if not instrument.position.quantity:
             continue
 
-        # A stop counts only once its entry has filled.
-        stop_prices = []
-        for order in instrument.orders.protective.values():
-            lot = instrument.orders.lots.get(order.protects)
-            is_working_stop = order.params.role == "stop" and not order.is_canceling
-            if is_working_stop and order.level and order.level.price and lot and lot.quantity:
-                stop_prices.append(order.level.price)
+        stop_prices = list(_active_stop_prices(instrument))
         if not stop_prices:
             continue
 
@@ -87,3 +84,16 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
         # The widest stop is the lowest of a long position, and the highest of a short one.
         widest = min(stop_prices) if instrument.position.quantity > 0 else max(stop_prices)
         yield (instrument.name, stop_keeper), float(widest)
+
+
+def _active_stop_prices(instrument: InstrumentState) -> Iterator[Decimal]:
+    """Yield the prices of the stops that protect an instrument's position now."""
+    for order in instrument.orders.protective.values():
+        if order.params.role != "stop" or order.is_canceling:
+            continue
+
+        # A stop counts only once its entry has filled.
+        lot = instrument.orders.lots.get(order.protects)
+        protects_open_lot = bool(lot and lot.quantity)
+        if protects_open_lot and order.level and order.level.price:
+            yield order.level.price

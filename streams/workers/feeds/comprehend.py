@@ -177,10 +177,14 @@ class Measurer:
             yield measured(NAME, THRESHOLD, hour, scores)
 
     def _open_budget(self, hour: Hour) -> CappedBudget:
-        """Return the budget. For the first hour, load earlier results and spending."""
+        """Return the daily budget. The first call loads what was spent, and the results published from `hour` on."""
         if self._budget is None:
-            self._published_by_id = self._read_published(hour.opened + INTERVAL_NS)
-            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap_usd, agreed=(EVERY_MODEL,)), _warn)
+            hour_ends_at = hour.opened + INTERVAL_NS
+            self._published_by_id = self._read_published(hour_ends_at)
+
+            # `agreed` says that no model needs the user's further consent to spend up to the cap.
+            settings = BudgetSettings(per_day_usd=self._cap_usd, agreed=(EVERY_MODEL,))
+            budget = CappedBudget(settings, _log_budget_alert)
 
             # Charge what was spent before a restart, up to the cap: more cannot be reserved.
             earlier = self._spending.read()
@@ -201,6 +205,7 @@ class Measurer:
         spent_today_usd = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
         self._spending.write(DailySpending(now // NS_PER_DAY, spent_today_usd))
 
+        # The circuit suspends calls while the service keeps failing. All batches of the hour count as one call.
         self._circuit.record_start(measurement, now)
         deadline_s = time.monotonic() + HOUR_S
         scores: list[float] = []
@@ -210,8 +215,12 @@ class Measurer:
                 paid_usd += cost(batch)
                 scores += self._scorer.scores(batch, deadline_s - time.monotonic())
         except CallError as error:
-            if error.reply == FREE:  # the call was not accepted, so it is free
+            # A failed call may still be billed, unless the service has not accepted it.
+            was_not_accepted = error.reply == FREE
+            if was_not_accepted:
                 paid_usd -= cost(batch)
+
+            # Only the service's own failures count towards opening the circuit; None says nothing about its health.
             is_provider_fault = error.outcome in ("throttled", "timeout", "unavailable")
             self._circuit.record_result(measurement, worked=False if is_provider_fault else None, now=self._clock())
             raise
@@ -223,9 +232,11 @@ class Measurer:
 
 
 def _report_skipped(id: str, outcome: str, why: str) -> None:
+    """Count and log an hour that Comprehend has not measured. `id` is that of the event that is now missing."""
     COMPREHEND_HOURS.labels(outcome).inc()
     log.warning("hour not measured by Comprehend", extra={"event": id, "outcome": outcome, "error": why})
 
 
-def _warn(alert: CapAlert) -> None:
+def _log_budget_alert(alert: CapAlert) -> None:
+    """Log an alert about the daily cap on Comprehend's cost."""
     log.warning("Comprehend budget", extra={"error": alert.text})

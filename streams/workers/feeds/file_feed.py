@@ -44,8 +44,9 @@ class _OpenFile:
 
     path: Path
     tail: FileTail
-    first_key: FirstKey = field(default_factory=dict)
-    resent_size: int = 0
+    first_key_by_id: FirstKey = field(default_factory=dict)
+    """The first subject under which each recent text was published. Under further ones, it gets another event id."""
+    resent_bytes: int = 0
     """The number of leading bytes that may have been published before, by an earlier run or before a rewrite."""
 
 
@@ -77,7 +78,7 @@ class Files:
         is_folder = self._path.is_dir()
         files = dict[tuple[int, int], _OpenFile]()
         try:
-            await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first=True)
+            await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first_read=True)
 
             # A single file is watched through its folder, so that a rotation is noticed.
             async for _ in watchfiles.awatch(
@@ -90,7 +91,7 @@ class Files:
                 recursive=False,
                 force_polling=self._settings.polling,
             ):
-                await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first=False)
+                await self._publish_appended(sink, files, self._paths(is_folder=is_folder), is_first_read=False)
         except OSError as error:
             where = f"feed {self._name}: {error.filename or self._path}"
             raise FeedError(f"{where}: cannot be read: {error.strerror or error}") from None
@@ -111,11 +112,11 @@ class Files:
         return paths
 
     async def _publish_appended(
-        self, sink: Sink, files: dict[tuple[int, int], _OpenFile], paths: list[Path], *, is_first: bool
+        self, sink: Sink, files: dict[tuple[int, int], _OpenFile], paths: list[Path], *, is_first_read: bool
     ) -> None:
         """Publish the rows appended to `paths` and to the open `files`, and keep `files` up to date.
 
-        `is_first` marks the first call of a run, whose rows an earlier run may have published.
+        `is_first_read` marks the first call of a run, whose rows an earlier run may have published.
         """
         # A file is identified by its inode, so one that is renamed is not read again.
         present_ids = set()
@@ -125,34 +126,49 @@ class Files:
                 file_id = stat.st_dev, stat.st_ino
                 if file_id not in files:
                     tail = FileTail(path)
-                    files[file_id] = _OpenFile(path, tail, resent_size=tail.size if is_first else 0)
+                    files[file_id] = _OpenFile(path, tail, resent_bytes=tail.size if is_first_read else 0)
                 present_ids.add(file_id)
 
         for file_id, file in list(files.items()):
-            if file.tail.is_rewritten():  # it is read again from its start
-                self._publisher.mark()
-                file.resent_size = file.tail.size
-                file.first_key = {}
-
-            block_offset = file.tail.offset
-            for lines in file.tail.blocks():
-                if rows := dict(_parse_lines(sink, file, lines)):
-                    self._publish_rows(sink, file, rows, is_resent=block_offset < file.resent_size)
-                block_offset = file.tail.offset
-                await asyncio.sleep(0)  # so that a large file does not block the event loop
+            await self._publish_new_lines(sink, file)
 
             # A file that has gone is closed only now, after its last rows were read.
             if file_id not in present_ids:
                 files.pop(file_id).tail.close()
 
+    async def _publish_new_lines(self, sink: Sink, file: _OpenFile) -> None:
+        """Publish the texts in the lines that a file has gained since it was last read."""
+        # A rewritten file is read from its start, so all that it has now may have been published before. The publisher
+        # skips such a text if it is over an hour older than the newest at the time of `mark`.
+        if file.tail.is_rewritten():
+            self._publisher.mark()
+            file.resent_bytes = file.tail.size
+            file.first_key_by_id = {}
+
+        block_offset = file.tail.offset
+        for lines in file.tail.blocks():
+            rows = dict(_parse_lines(sink, file, lines))
+            if rows:
+                self._publish_rows(sink, file, rows, is_resent=block_offset < file.resent_bytes)
+            block_offset = file.tail.offset
+            await asyncio.sleep(0)  # so that a large file does not block the event loop
+
+    def _import_rows(self, file: _OpenFile, rows: dict[int, dict[str, Any]]) -> pa.Table:
+        """Convert a file's rows, given by line number, into a table of texts, as an import of the file would.
+
+        Raises ArchiveError, ArrowException or UnicodeEncodeError if a row cannot be converted.
+        """
+        batch = ImportBatch(self._import_settings, ImportReport(source=file.path.name, kind=self._settings.publish))
+        raw_table = record_table(list(rows.values()), list(rows))
+        columns = pick(raw_table, batch)  # under the archive's names
+        if not self._import_settings.key:  # a column has the keys, perhaps several in a row
+            columns = one_row_per_key(columns, batch)
+        return text_batch(with_times(columns, batch), batch, file.first_key_by_id).table
+
     def _publish_rows(self, sink: Sink, file: _OpenFile, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
-        batch = ImportBatch(self._import_settings, ImportReport(source=file.path.name, kind=self._settings.publish))
         try:
-            table = pick(record_table(list(rows.values()), list(rows)), batch)
-            if not self._import_settings.key:  # a column has the keys, perhaps several in a row
-                table = one_row_per_key(table, batch)
-            text_batch(with_times(table, batch), batch, file.first_key)
+            texts = self._import_rows(file, rows)
         except (ArchiveError, pa.ArrowException, UnicodeEncodeError) as error:
             # The importer's messages name command-line options, which are plain settings here.
             reason = str(error).replace("--", "") if isinstance(error, ArchiveError) else "a value is not valid text"
@@ -163,23 +179,27 @@ class Files:
                     sink.refuse(f"{file.path}:{line_number}: {reason}", printable(str(record)))
             return
 
-        for row in batch.table.drop_columns("observed_at").to_pylist():
-            line_number = row.pop(ROW)
-            row["ts"] = row.pop("occurred_at")
-            if missing_columns := [name for name in ("key", "ts", "title") if row.get(name, "") is None]:
-                sink.refuse(
-                    f"{file.path}:{line_number}: {missing_columns[0]} is missing or cannot be read",
-                    printable(str(rows[line_number])),
-                )
-            else:
-                key = row.pop("key")
-                occurred_at = row.pop("ts")
-                event = text_event(EVENT_TYPES[self._settings.publish], sink, occurred_at, **row)
-                self._publisher.publish(sink, event, None if self._settings.keys else [key], is_resent=is_resent)
+        for fields in texts.drop_columns("observed_at").to_pylist():
+            line_number = fields.pop(ROW)
+            fields["ts"] = fields.pop("occurred_at")  # a refusal names the column as the user's mapping does
+
+            # A value that could not be read is null. A post has no column `title` at all.
+            missing_columns = [name for name in ("key", "ts", "title") if name in fields and fields[name] is None]
+            if missing_columns:
+                reason = f"{missing_columns[0]} is missing or cannot be read"
+                sink.refuse(f"{file.path}:{line_number}: {reason}", printable(str(rows[line_number])))
+                continue
+
+            # If the feed has keywords for its subjects, the publisher finds the subjects in the text.
+            key = fields.pop("key")
+            subjects = None if self._settings.keys else [key]
+            occurred_at = fields.pop("ts")
+            event = text_event(EVENT_TYPES[self._settings.publish], sink, occurred_at, **fields)
+            self._publisher.publish(sink, event, subjects, is_resent=is_resent)
 
         # Forget the oldest ids, so that memory stays bounded.
-        while len(file.first_key) > _REMEMBERED_IDS:
-            del file.first_key[next(iter(file.first_key))]
+        while len(file.first_key_by_id) > _REMEMBERED_IDS:
+            del file.first_key_by_id[next(iter(file.first_key_by_id))]
 
 
 def _parse_lines(

@@ -18,7 +18,7 @@ from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
 from quorum.schemas.topics import CONTROL, EXECUTORS, PROGRESS
 from quorum.streams.event_log import EventLog
 
-CONFIRMED_NS = 15 * NS_PER_S
+SETTLED_NS = 15 * NS_PER_S
 """Age from which a count without a reported problem agrees. An executor counts again before it reports a difference."""
 EVERY_S = 2.0
 log = getLogger("quorum.feed")
@@ -93,15 +93,24 @@ class SplitEvidence:
             return False
         for progress in self._latest_events(PROGRESS, book.name):
             if isinstance(progress, JournalProcessed) and progress.key == book.name:
-                return progress.positions is None or instrument_id in progress.positions  # None: too many
+                # A report lists no positions if the book has too many. It may then hold this one.
+                return progress.positions is None or instrument_id in progress.positions
         return True  # without a report, assume that it does
 
     def _broker_confirms_position(self, book: Book, instrument_id: str, since: int) -> bool:
         """Return whether the broker's count of shares around `since` equals the book's: then there was no split."""
         for report in self._latest_events(EXECUTORS, book.name):
-            if isinstance(report, ExecutorReported) and report.venue == venue_of(instrument_id):
-                # Brokers book a split before the open, so the last regular count before the price is good enough.
-                is_confirmed = since - RECONCILE_NS < report.counted_at <= report.observed_at - CONFIRMED_NS
-                has_position = f" {instrument_id}" in report.left  # the desk lists no positions if it has many
-                return is_confirmed and has_position and (report.only_bans_entries or not report.problem)
+            if not (isinstance(report, ExecutorReported) and report.venue == venue_of(instrument_id)):
+                continue
+
+            # Brokers book a split before the open, so the last regular count before the price is recent enough.
+            is_count_recent = report.counted_at > since - RECONCILE_NS
+            # An executor counts again before it reports a difference, so it must have had the time for that.
+            is_count_settled = report.counted_at <= report.observed_at - SETTLED_NS
+            has_no_difference = report.only_bans_entries or not report.problem
+
+            # `left` describes what the book has at the venue, such as "10 AAPL@alpaca". Only that shows whether there
+            # were shares to count, because the desk lists no positions if it has many.
+            has_position = f" {instrument_id}" in report.left
+            return is_count_recent and is_count_settled and has_no_difference and has_position
         return False

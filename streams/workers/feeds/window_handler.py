@@ -118,7 +118,8 @@ class WindowHandler(Handler):
         states = self._read_partition_states(partitions)
         start = self._first_start
 
-        # Without offsets, "latest" would skip the backlog. But if there are results, the offsets have been lost.
+        # On its first run, a role that starts at "latest" skips the backlog. But if it has published results, it has
+        # run before and only lost its offsets. It then continues after those results.
         would_skip_backlog = start == "latest" and not any(state.has_commit for state in states.values())
         published_until = max(self._newest_result_times(), default=0) if would_skip_backlog else 0
         if published_until > 0:
@@ -126,7 +127,8 @@ class WindowHandler(Handler):
                 "no offsets are saved; continuing from the newest published result",
                 extra={"role": self._role, "from": iso(published_until)},
             )
-            # A crash may have left that moment's results half published, so they are published again.
+            # The watermark says which intervals are done. It is put before the newest results, because a crash may
+            # have left those half published.
             watermark = windows.watermark_before(published_until)
             states = self._rewind_to(watermark, states)
             start = "earliest"
@@ -166,12 +168,17 @@ class WindowHandler(Handler):
     def _rewind_to(
         self, watermark: Watermark, states: Mapping[PartitionId, PartitionState]
     ) -> dict[PartitionId, PartitionState]:
-        """Return the states as if each partition began shortly before the first input that `watermark` needs."""
+        """Return the partitions' states, changed so that reading begins shortly before the first interval to publish.
+
+        That interval begins at `watermark.complete_from`. Reading goes back at most `MAX_CATCH_UP_NS`.
+        """
         # Only a record from before an interval shows that none of the interval is missing, hence the margins.
         read_from = max(watermark.complete_from - MARGIN_NS, self._clock() - MAX_CATCH_UP_NS)
         with Reader(self._kafka) as reader:
             offsets_at_that_time = reader.offsets_at(dict.fromkeys(states, read_from // NS_PER_MS))
 
+        # A processor without committed offsets begins at `first_offset`. A partition with no record since that time
+        # is read from just before its end.
         rewound = {}
         for partition, state in states.items():
             start_offset = offsets_at_that_time.get(partition, state.end_offset) - MARGIN_OFFSETS

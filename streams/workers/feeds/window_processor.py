@@ -89,7 +89,10 @@ class WindowProcessor:
     def _choose_start(
         self, partition: PartitionId, state: PartitionState, now: int, *, skips_old_records: bool
     ) -> None:
-        """Set the offset at which to start reading a partition, and allow for the records before it that are unread."""
+        """Set the offset at which to start reading a partition, and leave out the intervals that then lack records.
+
+        Without a committed offset, reading starts at the partition's end if `skips_old_records`, or else at its start.
+        """
         if not state.has_commit:
             wanted_offset = state.end_offset if skips_old_records else state.first_offset
         else:
@@ -103,10 +106,10 @@ class WindowProcessor:
         self.next_offsets[partition] = start_offset
 
         # An interval that lacks some of its records would give a wrong result, so it is not published.
-        has_unread_records = start_offset > 0 and start_offset > state.committed_offset
-        if not has_unread_records:
+        first_unread_offset = state.committed_offset if state.has_commit else 0
+        if start_offset <= first_unread_offset:
             return
-        if start_offset == state.end_offset:
+        if start_offset == state.end_offset:  # the skipped records may be as recent as now
             self._skip_intervals_before(now, partition)
         else:  # the first record that is read will show until when records may be missing
             self._truncated_partitions.add(partition)
@@ -142,7 +145,11 @@ class WindowProcessor:
     def set_end_offsets(
         self, earlier_end_offsets: Mapping[PartitionId, int], end_offsets: Mapping[PartitionId, int]
     ) -> Iterator[Event]:
-        """Store where the partitions end, a moment ago and now, and yield the results of the complete windows."""
+        """Store where the partitions end, and yield the results of the time windows that are complete.
+
+        A producer writes to its partitions one after another. So the ends are looked up twice, a moment apart: once a
+        record lies before `earlier_end_offsets`, all older ones are taken to lie before `end_offsets`.
+        """
         self._all_written_until = self.newest_observed_at
         self._earlier_end_offsets = earlier_end_offsets
         self._end_offsets = end_offsets
@@ -198,8 +205,10 @@ class WindowProcessor:
         newest_observed_at = self._observed_at_by_partition.get(partition, 0)
         self._observed_at_by_partition[partition] = max(newest_observed_at, event.observed_at)
 
-        # If this record was there before the end offsets were looked up, they cover all older records too.
-        if offset < self._earlier_end_offsets.get(partition, 0):
+        # This record may have been written before the partitions' ends were last looked up. All older records then
+        # lie before those ends too, so windows up to its time are complete once the ends are reached.
+        was_written_before_lookup = offset < self._earlier_end_offsets.get(partition, 0)
+        if was_written_before_lookup:
             self._all_written_until = max(self._all_written_until, event.observed_at)
         self._windows.add(event, partition, offset)
 

@@ -82,7 +82,7 @@ class AttachedStrategies(WorkerService):
         with closing(self):
             with until_stopped():
                 while True:
-                    yield 0
+                    yield 0  # seconds to pause; none, because `turn` itself waits for records
                     self.turn(WAIT_S)
 
             with self._strategies_lock:
@@ -124,6 +124,7 @@ class AttachedStrategies(WorkerService):
             self._failure = None
 
     def _close_strategies(self) -> None:
+        """End the strategies' processes, if any run, and drop their states. The caller holds the lock."""
         if self._strategies:
             self._strategies.close()
         self._strategies = None

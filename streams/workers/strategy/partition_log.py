@@ -48,7 +48,10 @@ class PartitionLog:
         self._snapshots.poll()
 
     def copy(self, answers: Sequence[Event]) -> None:
-        """Show the readers of `targets` answers that are in the journal already. The sequencer skips these copies."""
+        """Publish copies of answers that went straight into the journal, so that the readers of `targets` see them.
+
+        A header makes the sequencer skip the copies. No decision depends on them, so their delivery is not checked.
+        """
         for answer in answers:
             is_empty = type(answer) is TargetsStated and not answer.targets
             if not is_empty:

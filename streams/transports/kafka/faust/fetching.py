@@ -91,6 +91,7 @@ class _FetchThread(AIOKafkaConsumerThread):
             await self._ensure_consumer()._client.close()  # noqa: SLF001 - the step that it has skipped
 
     def _stopped_set(self) -> None:
+        """Tell the thread's event loop that the service has stopped, as Faust does, unless that loop is closed."""
         with suppress(RuntimeError):  # after a crash, the thread ends by itself and closes its event loop
             super()._stopped_set()
 
@@ -171,6 +172,7 @@ class FetchConsumer(Consumer):
     _thread: _FetchThread
 
     def _new_consumer_thread(self) -> _FetchThread:
+        """Create the thread that owns the Kafka client, in place of Faust's."""
         return _FetchThread(self, loop=self.loop, beacon=self.beacon)
 
     async def seek_to_committed(self) -> Mapping[TP, int]:
@@ -209,7 +211,23 @@ class FetchConsumer(Consumer):
         start_offset, records, end_offset = record
         generation = self.app.consumer_generation_id
         fetch: Any = Fetch(tp, generation, start_offset, records, end_offset)  # Faust passes it on unread
-        return ConsumerMessage(*tp, end_offset, 0.0, 0, None, None, fetch, None, 0, 0, tp, generation_id=generation)
+
+        # The other fields describe a single record, so they stay empty.
+        return ConsumerMessage(
+            topic=tp.topic,
+            partition=tp.partition,
+            offset=end_offset,
+            timestamp=0.0,
+            timestamp_type=0,
+            headers=None,
+            key=None,
+            value=fetch,
+            checksum=None,
+            serialized_key_size=0,
+            serialized_value_size=0,
+            tp=tp,
+            generation_id=generation,
+        )
 
     def on_buffer_full(self, tp: TP) -> None:
         """Keep fetching the partition. The consumer then waits for space in the queue; Faust would sleep for 1 s."""

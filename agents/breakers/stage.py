@@ -124,14 +124,17 @@ def on_timer(desk: Desk) -> None:
     if desk.breakers.breaches:
         board.trip_breached(desk)
 
-    # This starts a new day's loss from zero. It precedes the resets, or yesterday's loss would trip its breaker again.
+    # At the end of a trading day, checking the equity also restarts the daily loss from zero. That must precede the
+    # resets, or yesterday's loss would trip its breaker again.
     if desk.watches_losses:
         losses.check_equity(desk)
 
     if desk.breakers.restrictions:
         board.reset_expired(desk)
+
+        # A loss that is still above its limit trips the breaker that has just been reset.
         if desk.watches_losses:
-            losses.check_equity(desk)  # a loss may have outlasted its cooldown
+            losses.check_equity(desk)
 
 
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
@@ -161,7 +164,7 @@ def allows_booking(desk: Desk, booking: Booking) -> bool:
         doubts.halt_for_unbooked(desk, booking, problem)
         return False
 
-    # This may be the correction of a fill that was refused earlier.
+    # A refused fill leaves the true position in doubt. If this booking is its correction, that doubt is removed.
     if desk.breakers.position_doubts:
         doubts.resolve(desk.breakers.position_doubts, booking)
     return True

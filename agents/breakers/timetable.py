@@ -42,18 +42,20 @@ def _apply_membership(desk: Desk, instrument: InstrumentState) -> None:
 
 
 def _apply_expiry(desk: Desk, future: InstrumentState) -> None:
-    """Keep a future flat until the book has left the contract before it, and again once it is due to be closed."""
+    """Keep a future flat before and after its turn as the traded contract, and set a timer for the next change."""
+    # Its turn begins once the book is out of the earlier contract that rolls into it, if there is one.
     spec = future.spec
     previous = desk.predecessors.get(future.name)
-    keep_flat(future, NOT_CURRENT, is_on=previous is not None and not has_left_contract(previous, desk.now))
+    is_previous_current = previous is not None and not has_left_contract(previous, desk.now)
+    keep_flat(future, NOT_CURRENT, is_on=is_previous_current)
 
-    # The book closes its position at `closes_at`, ahead of the expiry.
+    # Its turn ends at `closes_at`, ahead of the expiry, when the book closes its position.
     if desk.now < spec.closes_at:
         agenda.set_timer(desk, spec.closes_at, future)
         return
     keep_flat(future, EXPIRING)
 
-    # Working orders hold up a roll, but only until the expiry, after which they cannot fill.
+    # The roll to the next contract waits while an order here may still fill. None can after the expiry, so look then.
     if future.orders.working and desk.now < spec.expires_at:
         agenda.set_timer(desk, spec.expires_at, future)
 

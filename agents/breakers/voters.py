@@ -12,8 +12,10 @@ def count_verdict(desk: Desk, verdict: VerdictGiven | VerdictFailed) -> None:
     if not desk.book.breakers.max_failed_verdicts_pct:
         return
 
-    # An analysis is no vote, and a shadow model is only on trial. Their failures affect no trade.
-    if verdict.question.startswith(ANALYSIS) or verdict.model in panel_of(desk, verdict.question).shadows:
+    # An analysis on request is no vote, and the answer of a model on trial (one of the `shadows`) is only
+    # scored. Their failures affect no trade.
+    is_analysis = verdict.question.startswith(ANALYSIS)
+    if is_analysis or verdict.model in panel_of(desk, verdict.question).shadows:
         return
     board.count_rate(desk, "failed_verdicts", is_bad=type(verdict) is VerdictFailed)
 

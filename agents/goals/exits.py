@@ -25,6 +25,10 @@ from quorum.ledger.money import ZERO, exact, plain
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.execution import ExitKind
 
+MAX_COST_BPS = 5_000.0
+"""Trading costs are capped at 50 % here, so that a break-even price stays finite."""
+BPS_PER_UNIT = 10_000
+
 
 @cache
 def _exit_function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
@@ -40,11 +44,14 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
     The rules see prices multiplied by the position's side, so higher is always better. Prices are compared as floats,
     like those that cause a decision.
     """
-    # The rules apply only to an open position that the goal keeps. One whose entry has outrun its cancel is not kept.
+    # The rules do not apply to a position that is being closed, or is between two futures contracts.
     trade = instrument.trade
     if trade is None or trade.exit_state is None or trade.ended_by or trade.pending_roll:
         return
-    if instrument.goal.side != trade.side or not instrument.goal.max_quantity:
+
+    # Nor do they apply to an unwanted position, as when an entry has filled before its cancel reached the venue.
+    is_wanted = instrument.goal.side == trade.side and instrument.goal.max_quantity
+    if not is_wanted:
         return
 
     # The ATR is fixed for the life of the position, as soon as it can be measured.
@@ -55,7 +62,8 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
     current = _position_view(desk, instrument, trade, exit_state)
     best_price = following.best_price(desk.book.exits, instrument, trade)
     if best_price is not None:
-        at_best_price = current._replace(price=trade.side * exact(best_price) or exit_state.first_price)
+        signed_best_price = trade.side * exact(best_price) or exit_state.first_price  # a price of 0 counts as none
+        at_best_price = current._replace(price=signed_best_price)
         current = current._replace(stop=_tighten_stop(desk, trade, at_best_price))
 
     # A rule closes the position only at the last price. Without one, NaN reaches no level, and only the time counts.
@@ -94,12 +102,12 @@ def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_s
     stop = tighter_stop(side, trade.stop, trade.widest_stop)
     last_price = following.last_price(desk.book.exits, instrument, trade)
 
-    # The position breaks even where its exit, less that exit's costs, repays its entry with that entry's costs. Both
-    # costs are shares of the price, signed by the side. The cap of 50 % keeps the result finite.
+    # The position breaks even at the exit price that repays the entry and the costs of both orders. For a long, that
+    # is: exit * (1 - exit_cost) = entry * (1 + entry_cost). The costs are shares of the price, negated for a short.
     costs = desk.book.venue.at(instrument.name)
     first_price = float(exit_state.first_price)
-    entry_cost = side * exact(min(costs.in_bps(spec, first_price, side), 5_000.0)) / 10_000
-    exit_cost = side * exact(min(costs.in_bps(spec, first_price, -side), 5_000.0)) / 10_000
+    entry_cost = side * exact(min(costs.in_bps(spec, first_price, side), MAX_COST_BPS)) / BPS_PER_UNIT
+    exit_cost = side * exact(min(costs.in_bps(spec, first_price, -side), MAX_COST_BPS)) / BPS_PER_UNIT
     break_even = side * instrument.entry_price() * (1 + entry_cost) / (1 - exit_cost)
 
     return OpenPosition(

@@ -10,7 +10,7 @@ from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.suggested_levels import on_side
-from quorum.agents.state.goals import ExitState, SizedLeg, Trade
+from quorum.agents.state.goals import ExitState, Goal, SizedLeg, Trade
 from quorum.agents.state.orders import Lot, Order, OrderParams
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
 from quorum.schemas.events.execution import OrderFilled
@@ -50,25 +50,35 @@ def on_fill(
 def _on_reduced(
     desk: Desk, instrument: InstrumentState, trade: Trade, side: int, order: Order | None, quantity_before: Decimal
 ) -> None:
-    """End a round trip or lower its size, after a fill of `order` has reduced its position on this side."""
+    """Update a round trip after a fill of `order` has reduced its position on this side.
+
+    The order says why the position has shrunk, and so whether the round trip ends or only its size is lowered.
+    """
     goal = instrument.goal
     quantity = instrument.position_on(side)
 
-    # The order says why the position has shrunk. Without an order of the book's, it was closed from outside.
+    # The round trip ends if it was closed from outside the book, by the strategy, or by a stop or a take-profit.
     if order is None:
         give_up(desk, instrument, side, "closed")
-    elif _is_abandoned(instrument, trade, order, quantity_before):  # the strategy has left it
+        return
+    if _is_abandoned(instrument, trade, order, quantity_before):
         trade.ended_by = "target"
-    elif order.protects:
+        return
+    if order.protects:
         give_up(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
-    elif order.params.limit and order.params.role == "exit" and goal.side == side:
-        _on_scaled_out(desk, instrument, trade, order, quantity_before)
-    elif trade.pending_roll:  # the position keeps its size in the next contract
         return
 
-    # What remains is a reduction at the market. Once it is complete, the size is exactly the wanted one.
-    elif goal.market_leg and goal.side == side and goal.market_leg.quantity == quantity:
-        trade.size = goal.market_leg.size
+    is_limit_exit = order.params.limit and order.params.role == "exit"
+    if is_limit_exit and goal.side == side:
+        _on_scaled_out(desk, instrument, trade, order, quantity_before)
+        return
+    if trade.pending_roll:  # the position keeps its size in the next futures contract
+        return
+
+    # What remains is a reduction at the market. The size shrinks pro rata, and ends at exactly the wanted one.
+    wanted_leg = goal.market_leg if goal.side == side else None
+    if wanted_leg and wanted_leg.quantity == quantity:
+        trade.size = wanted_leg.size
     else:
         trade.size *= float(quantity / quantity_before)
         if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
@@ -108,7 +118,8 @@ def _on_scaled_out(
         return
     trade.size *= float(quantity / quantity_before)
 
-    # A scale-out brings its stop and take-profit once its order has filled, even if an add has left more to close.
+    # A scale-out may name a new stop and take-profit for the rest of the position. They apply once its order has
+    # filled, even if a later entry has kept the position above the scale-out's quantity.
     for leg in goal.scale_outs:
         if leg.limit == order.params.limit and not order.open_quantity:
             set_levels(goal, leg.levels)
@@ -132,12 +143,12 @@ def _on_scaled_out(
 
 def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """End the round trip of a position that is now closed, and decide whether its goal may open it again."""
-    # If a stop or the like has ended it, a vote from before this last fill is no new signal.
+    # If the book has ended it, as at a stop, and not a change of target, an older vote must not reopen this side.
     if instrument.trade and instrument.trade.ended_by not in (None, "target"):
         instrument.signal.locked_side = side
     instrument.trade = None
 
-    # The resting entries that had filled are missing again.
+    # The book is flat, so the limit and stop entries that had filled go back to waiting for their prices.
     goal = instrument.goal
     goal.resting_entries = sorted([*goal.filled_entries, *goal.resting_entries], key=lambda leg: leg.size)
     goal.filled_entries = []
@@ -170,8 +181,10 @@ def _on_increased(
     unreached_legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > quantity_before]
     filled_leg = unreached_legs[0] if unreached_legs else None
 
-    # Of two stop entries on opposite sides, the first to fill decides the goal's side.
-    if unreached_legs and not quantity_before and goal.side != side and not goal.market_leg:
+    # Of two stop entries on opposite sides, the first to fill decides the goal's side, and the other is dropped.
+    opens_wanted_position = unreached_legs and not quantity_before
+    is_goal_side_undecided = not goal.market_leg
+    if opens_wanted_position and is_goal_side_undecided and goal.side != side:
         change_side(goal, side)
         goal.resting_entries = [leg for leg in goal.resting_entries if leg.side == side]
 
@@ -187,13 +200,15 @@ def _on_increased(
     else:
         _on_added(trade, fill, lot, filled_leg, float(quantity_before / quantity))
 
-    # The size grows by the legs that the fill serves.
+    # The round trip's size, its share of a full position, grows by the legs that the fill serves.
     covered_quantity = quantity_before
-    if unreached_legs and goal.side == side and not trade.ended_by:
+    is_side_wanted = goal.side == side and not trade.ended_by
+    if unreached_legs and is_side_wanted:
         _credit_legs(instrument, trade, unreached_legs, quantity_before)
         covered_quantity = unreached_legs[-1].quantity
 
-    # A fill beyond them is no longer wanted. It counts too, pro rata to its order, as the next target starts from here.
+    # A quantity beyond those legs is no longer wanted. It still adds its share of its order's size, because the next
+    # target is compared with the size that the position really has.
     if quantity > covered_quantity:
         trade.size += lot.size * float((quantity - covered_quantity) / lot.ordered_quantity)
 
@@ -247,10 +262,10 @@ def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_pri
     if not distances:
         return None
 
-    # The stop that was placed with the entry stays, even if the fill has made it a little wider than that. So the wider
-    # of the two is returned, which is the tighter one for the opposite side.
-    nearest = level_on_tick(fill_price - side * min(distances), tick, -side)
-    return tighter_stop(-side, trade.stop, nearest)
+    # The stop that was placed with the entry stays, even if the fill price has made it a little wider than the bound.
+    bound = level_on_tick(fill_price - side * min(distances), tick, -side)
+    wider_stop = tighter_stop(-side, trade.stop, bound)  # what is tighter for a short is wider for a long
+    return wider_stop  # noqa: RET504 - the name explains the negated side
 
 
 def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
@@ -282,13 +297,14 @@ def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg]
     quantity = instrument.position_on(trade.side)
     quantity_below = quantity_before
     for leg in legs:
-        # The trade's vote factor is the mean of its legs' factors, weighted by what each adds.
+        # The vote has scaled each leg by a factor. The trade's factor is their mean, weighted by the size of each add.
         if not leg.has_filled and leg.size > trade.size:
             added_share = 1.0 - trade.size / leg.size
             trade.vote_factor += added_share * (leg.vote_factor - trade.vote_factor)
         leg.has_filled = True
 
-        # A resting leg brings its levels with its fill. After an add, levels in percent move to the new average price.
+        # The stop and take-profit of a resting leg apply from its fill on. Those of the market leg apply already, but
+        # after an add its percentages are set again, so that they count from the new average price.
         if leg is not goal.market_leg:
             set_levels(goal, leg.levels)
         elif leg.levels and trade.add_count:
@@ -308,9 +324,13 @@ def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg]
     # What has filled may be kept, up to the largest leg. Anything beyond that will be closed.
     goal.max_quantity = max(goal.max_quantity, min(quantity, legs[-1].quantity))
 
-    # Resting entries that the position has reached wait no longer.
-    resting = goal.resting_entries
-    if resting:
-        goal.filled_entries += [leg for leg in resting if leg.side == trade.side and leg.quantity <= quantity]
-        goal.resting_entries = [leg for leg in resting if leg.side != trade.side or leg.quantity > quantity]
+    if goal.resting_entries:
+        _retire_reached_entries(goal, trade.side, quantity)
     size_scale_outs(instrument)
+
+
+def _retire_reached_entries(goal: Goal, side: int, position_quantity: Decimal) -> None:
+    """Move the resting entries on this side whose quantity the position has reached to the goal's filled entries."""
+    resting = goal.resting_entries
+    goal.filled_entries += [leg for leg in resting if leg.side == side and leg.quantity <= position_quantity]
+    goal.resting_entries = [leg for leg in resting if leg.side != side or leg.quantity > position_quantity]

@@ -76,9 +76,10 @@ def _requested_levels(goal: Goal, leg: SizedLeg) -> Levels:
 
 def is_voted_stop(instrument: InstrumentState, leg: SizedLeg, stop: PriceLevel | None) -> bool:
     """Return whether an entry's stop is a price that only the vote has named."""
-    # The settings give distances, so a price comes from the target or from the vote.
-    is_legs_price = stop is not None and stop == leg.stop and stop.price is not None
-    return is_legs_price and not _requested_levels(instrument.goal, leg).stop
+    # The book's settings give only distances. So a leg's stop with a fixed price is the target's or else the vote's.
+    if stop is None or stop != leg.stop or stop.price is None:
+        return False
+    return not _requested_levels(instrument.goal, leg).stop
 
 
 def _entry_stop(
@@ -156,7 +157,7 @@ def entry_protection(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceL
     trade = instrument.trade
     goal = instrument.goal
 
-    if trade and trade.side == side and not trade.ended_by:
+    if trade and trade.side == side and not trade.ended_by:  # it adds to an open position that is not being closed
         position_stop = trade.stop
         position_profit = trade.take_profit
     else:
@@ -172,21 +173,37 @@ def entry_protection(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceL
 
     # The levels of the market leg are the position's, so only a resting leg can ask for different ones.
     requested = leg.levels if leg.levels and leg is not goal.market_leg else _NO_LEVELS
+    return _stop_of_add(leg, requested, position_stop), _take_profit_of_add(leg, requested, position_profit)
 
-    # An add keeps its stop if the position has none, if it is a tighter price, or if the add would fill beyond the
-    # position's stop.
-    is_tighter_price = (
-        requested.stop and leg.stop and tighter_stop(side, position_stop, leg.stop.price) != position_stop
-    )
-    fills_beyond_stop = position_stop and side * (leg.price - position_stop) <= ZERO
-    keeps_stop = not position_stop or is_tighter_price or ((requested.stop or requested.stop_pct) and fills_beyond_stop)
-    stop = leg.stop if keeps_stop else PriceLevel(position_stop)
 
-    # It keeps its take-profit if that is a price, or if the add would fill beyond the position's.
-    fills_beyond_profit = position_profit and side * (position_profit - leg.price) <= ZERO
+def _stop_of_add(leg: SizedLeg, requested: Levels, position_stop: Decimal | None) -> PriceLevel | None:
+    """Return the stop for an entry that adds to a position: the position's, unless the leg needs a separate one.
+
+    `requested` has the levels that the strategy has named for this leg alone.
+    """
+    if not position_stop:
+        return leg.stop
+
+    # A requested stop price applies if it is tighter than the position's.
+    if requested.stop and leg.stop and tighter_stop(leg.side, position_stop, leg.stop.price) != position_stop:
+        return leg.stop
+
+    # Any requested stop applies if the add would fill beyond the position's stop, which could not protect it.
+    has_requested_stop = requested.stop or requested.stop_pct
+    fills_beyond_stop = leg.side * (leg.price - position_stop) <= ZERO
+    return leg.stop if has_requested_stop and fills_beyond_stop else PriceLevel(position_stop)
+
+
+def _take_profit_of_add(leg: SizedLeg, requested: Levels, position_profit: Decimal | None) -> PriceLevel | None:
+    """Return the take-profit for an entry that adds to a position: the position's, unless the leg has a separate one.
+
+    `requested` has the levels that the strategy has named for this leg alone. A price there always applies. A
+    percentage applies only if the add would fill beyond the position's take-profit, where that would be no profit.
+    """
+    fills_beyond_profit = position_profit and leg.side * (position_profit - leg.price) <= ZERO
     if requested.take_profit or (requested.take_profit_pct and fills_beyond_profit):
-        return stop, leg.take_profit
-    return stop, PriceLevel(position_profit) if position_profit else None
+        return leg.take_profit
+    return PriceLevel(position_profit) if position_profit else None
 
 
 # Open positions

@@ -43,6 +43,7 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
         watermarks.answered_seq = event.saw
     watermarks.epoch = event.epoch
     tolerance_pct = event.tolerance_pct or 0.0
+    max_age_ns = LATE_BARS * desk.bar_s * NS_PER_S
 
     for target in event.targets:
         instrument = desk.instruments[target.instrument].routed_listing
@@ -51,7 +52,8 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
         received = ReceivedTarget(usable, event.id, event.unit, scale, tolerance_pct, received_at=desk.now)
 
         # The desk waits for the book's strategy. Another program's target may arrive too late to open anything.
-        if is_from_books_strategy or instrument.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
+        is_in_time = is_from_books_strategy or instrument.clock.age(event.bar_end, desk.now) <= max_age_ns
+        if is_in_time:
             _apply_or_queue_target(desk, instrument, received, equity)
         else:
             _apply_late_target(desk, instrument, received, equity)
@@ -127,13 +129,9 @@ def on_auction(desk: Desk, instrument: InstrumentState) -> None:
 
 def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
     """Store the strategy's target, log a change of side, and make it the goal unless it is overruled."""
-    # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
     legs = received.target.legs
     if len(legs) > 1 and any(map(closes_at_market, legs)):
-        if instrument.trade or instrument.goal.market_leg:
-            only_exit = replace(received.target, legs=tuple(filter(closes_at_market, legs)))
-            _apply_target(desk, instrument, replace(received, target=only_exit), equity)
-        received.target = replace(received.target, legs=tuple(leg for leg in legs if not closes_at_market(leg)))
+        _apply_exit_first(desk, instrument, received, equity)
 
     size = _wanted_size(instrument, received.target, desk.limits)
     received.side = sign(size)
@@ -142,7 +140,8 @@ def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTar
 
     # A change of side is logged, and later events name that as their cause. A target that was stopped out wants flat.
     previous_side = previous.side if previous and not previous.is_locked_out else 0
-    if received.unit == "fraction" and (previous is None or received.side != previous_side):
+    is_new_side = previous is None or received.side != previous_side
+    if received.unit == "fraction" and is_new_side:
         name = instrument.primary.name
         reason = received.target.reason
         wanted = desk.emit(PositionWanted, name, received.cause, instrument=name, position=size, reason=reason)
@@ -157,6 +156,19 @@ def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTar
     # The stored target gets the levels that it has left out, in case it becomes the goal again later.
     if previous and previous.side == received.side and not previous.is_locked_out:
         received.target = with_inherited_levels(previous.target, received.target)
+
+
+def _apply_exit_first(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
+    """Apply a target's market exit as a target of its own, and leave only the other legs in `received`.
+
+    An exit beside other legs means two targets in a row: first be flat, and then place those legs.
+    """
+    legs = received.target.legs
+    has_something_to_close = instrument.trade or instrument.goal.market_leg
+    if has_something_to_close:
+        only_exit = replace(received.target, legs=tuple(filter(closes_at_market, legs)))
+        _apply_target(desk, instrument, replace(received, target=only_exit), equity)
+    received.target = replace(received.target, legs=tuple(leg for leg in legs if not closes_at_market(leg)))
 
 
 def _wanted_size(instrument: InstrumentState, target: Target, limits: RiskSettings) -> float:
@@ -228,7 +240,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     signal.is_vote_followed = False
     signal.locked_side = 0
 
-    # Its confidence scales the entries, so they must be sized again.
+    # Its confidence scales the entries. Forgetting when they were last sized makes the next decision size them again.
     instrument.goal.sized_seq = 0
     agenda.mark_dirty(desk, instrument)
 
@@ -279,16 +291,24 @@ def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
     elif instrument.goal.source == "vote" and has_strategy:
         return_to_strategy(desk, instrument)
 
-    # A vote against a position ends its round trip. The goal stays, and enters again once a vote allows that.
     trade = instrument.trade
-    if vote and trade and not trade.ended_by and votes.demands_close(desk, instrument, trade.side):
-        if instrument.goal.side == trade.side:  # otherwise the strategy has left it first
-            trade.exit_reason = votes.reason_of(vote)
-        trade.ended_by = "target"
+    if vote is None or trade is None or trade.ended_by:  # no vote, no position, or one that is being closed anyway
+        return
+    if votes.demands_close(desk, instrument, trade.side):
+        _end_opposed_trade(instrument, trade, vote)
 
-        # Between two futures contracts there is nothing to close, so the round trip is over at once.
-        trade.pending_roll = None
-        instrument.trade = trade if instrument.position.quantity else None
+
+def _end_opposed_trade(instrument: InstrumentState, trade: Trade, vote: ConsensusReached) -> None:
+    """Mark a round trip for closing because the vote opposes it. The goal stays, and enters again if a vote allows."""
+    if instrument.goal.side == trade.side:  # otherwise the strategy has left it first
+        trade.exit_reason = votes.reason_of(vote)
+
+    # It counts as an ordinary change of target, which, unlike a stop, does not lock this side against new entries.
+    trade.ended_by = "target"
+
+    # Between two futures contracts there is nothing to close, so the round trip is over at once.
+    trade.pending_roll = None
+    instrument.trade = trade if instrument.position.quantity else None
 
 
 def _make_goal_of_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached) -> None:
@@ -329,24 +349,31 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
         weight = weights.get(name, 0.0)
 
         # A changed weight is a new target. So is one that awaits an auction, or whose entry risk has rejected.
-        is_rejected = instrument.deferral and not instrument.deferral.awaits_exits_since
-        if weight * scale != present_weights.get(name, 0.0) or name in desk.auction_targets or is_rejected:
+        has_changed = weight * scale != present_weights.get(name, 0.0)
+        if has_changed or name in desk.auction_targets or votes.has_rejected_entry(instrument):
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
             received = ReceivedTarget(
                 target, vote.id, "weight", scale, tolerance_pct, vote_id=vote.id, received_at=desk.now
             )
             _apply_or_queue_target(desk, instrument, received, equity)
-            continue
+        elif weight:
+            _relabel_weight(instrument, weight, scale)
 
-        # The goal stays. It learns the weight that its position has now, in case its rest has to be sized again.
-        leg = instrument.goal.market_leg
-        if weight and leg and leg.is_approved and not instrument.goal.is_manual:
-            leg.size = abs(weight * scale)
-            latest = instrument.signal.latest_target
-            if latest:
-                latest.target = replace(latest.target, legs=(Leg(size=weight),))
-                latest.scale = scale
+
+def _relabel_weight(instrument: InstrumentState, weight: float, scale: float) -> None:
+    """Store the weight to which an approved goal has drifted, without changing its quantity or its orders.
+
+    If the goal's unfilled rest has to be sized again, that uses this weight and not the one that was first requested.
+    """
+    leg = instrument.goal.market_leg
+    if leg is None or not leg.is_approved or instrument.goal.is_manual:
+        return
+    leg.size = abs(weight * scale)
+    latest = instrument.signal.latest_target
+    if latest:
+        latest.target = replace(latest.target, legs=(Leg(size=weight),))
+        latest.scale = scale
 
 
 def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: float) -> str:

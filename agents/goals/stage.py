@@ -101,9 +101,10 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
 
     `is_up_to_date` is False while the book waits for a backlog, a bar or an answer. The exit rules then wait too.
     """
-    # Entries expire, and a target may have a time limit (`until`).
     target = instrument.goal.target
-    if instrument.goal.entries_expire_at < NEVER or (target and target.until):
+    has_expiring_entries = instrument.goal.entries_expire_at < NEVER
+    has_time_limit = target and target.until
+    if has_expiring_entries or has_time_limit:
         progress.apply_deadlines(desk, instrument)
     if instrument.trade and instrument.trade.pending_roll:
         rolls.protect_pending_roll(desk, instrument, instrument.trade)

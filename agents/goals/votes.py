@@ -87,9 +87,10 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     if not _needs_support(desk.book) or instrument.goal.is_manual or is_rolling:
         return not vetoes(desk, instrument, side)
 
-    # The vote must be for this side, and the side must not have been given up since that vote, as after a stop.
+    # The vote must be for this side. If the position has ended since, as at a stop, only a new vote may reopen it.
     vote = current_vote(instrument.signal, desk.now)
-    return vote is not None and SIDES[vote.action] == side and side != instrument.signal.locked_side
+    has_ended_since_vote = side == instrument.signal.locked_side
+    return vote is not None and SIDES[vote.action] == side and not has_ended_since_vote
 
 
 # Entries that wait for a vote
@@ -128,21 +129,29 @@ def entry_waits_until(desk: Desk, instrument: InstrumentState) -> int:
     if not (schedule and _waits_for_vote(desk.book, instrument)):
         return 0
 
-    # There is a vote to wait for only if its question is open, or is asked as soon as the last bar arrives.
-    if primary.name not in schedule.awaiting_price and not _has_open_question(desk.voting, primary.name):
+    # There is a vote to wait for only if its question is open, or is due and only held back by a late bar.
+    is_question_held_back = primary.name in schedule.awaiting_price
+    if not (is_question_held_back or _has_open_question(desk.voting, primary.name)):
         return 0
 
-    # The question dates from its last scheduled time. If news has caused it since, it dates from the start of the
-    # present bar or interval between questions, whichever is later.
     settings = desk.book.analysts
-    since_interval_ns = desk.now % (settings.every_min * NS_PER_MIN)
-    since_bar_ns = desk.now % (desk.bar_s * NS_PER_S)
-    asked_at = max(schedule.last_at, desk.now - min(since_interval_ns, since_bar_ns))
+    asked_at = _estimate_asked_at(desk.now, schedule.last_at, settings.every_min * NS_PER_MIN, desk.bar_s * NS_PER_S)
 
     # The wait allows for a late bar and for the voters' deadline, but ends before the last price goes stale.
     vote_due_at = asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S
     until = min(vote_due_at, _price_stale_at(desk, primary))
     return until if desk.now < until else 0
+
+
+def _estimate_asked_at(now: int, last_scheduled_at: int, question_interval_ns: int, bar_ns: int) -> int:
+    """Return the time from which the voters' deadline for a pending question is counted.
+
+    A scheduled question dates from `last_scheduled_at`. News may have caused one since, which is dated from the start
+    of the present bar or of the present interval between questions. The latest of the three times counts.
+    """
+    interval_start = now - now % question_interval_ns
+    bar_start = now - now % bar_ns
+    return max(last_scheduled_at, interval_start, bar_start)
 
 
 def _has_open_question(voting: Voting, name: str) -> bool:
@@ -166,26 +175,40 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     equity = abs(float(valuation.equity(desk))) or 1.0  # never a division by zero
     weights = {}
     for name, instrument in sorted(desk.instruments.items()):
-        goal = instrument.goal
-
-        # An entry that is deferred only for other positions' exits will go ahead, so it is not blocked.
-        is_rejected = instrument.deferral and not instrument.deferral.awaits_exits_since
-        is_blocked = desk.restriction_on(instrument, "stop", "close") or is_rejected
-        leg = None if is_blocked else goal.market_leg
-
-        # A weight that waits for an auction, or has no approved quantity yet, counts as it was requested.
-        queued = desk.auction_targets.get(name)
-        if queued and not (queued[-1].only_reduces or is_blocked):
-            weights[name] = queued[-1].target.legs[0].size * queued[-1].scale
-            continue
-        if leg and not leg.is_approved:
-            weights[name] = goal.side * leg.size
-            continue
-
-        # Otherwise the quantity that the goal keeps or enters counts at the last price.
-        kept_quantity = min(instrument.position_on(goal.side), goal.max_quantity)
-        quantity = max(kept_quantity, leg.quantity if leg else ZERO)
-        if quantity:
-            notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
-            weights[name] = goal.side * notional / equity
+        weight = _expected_weight(desk, name, instrument, equity)
+        if weight is not None:
+            weights[name] = weight
     return weights
+
+
+def _expected_weight(desk: Desk, name: str, instrument: InstrumentState, equity: float) -> float | None:
+    """Return an instrument's signed share of `equity` once its rebalance is done; None if it has and wants nothing."""
+    goal = instrument.goal
+    is_entry_blocked = desk.restriction_on(instrument, "stop", "close") or has_rejected_entry(instrument)
+    entry = None if is_entry_blocked else goal.market_leg
+
+    # A weight that waits for an auction, or has no approved quantity yet, counts as it was requested.
+    auction_targets = desk.auction_targets.get(name)
+    if auction_targets and not is_entry_blocked:
+        newest = auction_targets[-1]
+        if not newest.only_reduces:
+            return newest.target.legs[0].size * newest.scale
+    if entry and not entry.is_approved:
+        return goal.side * entry.size
+
+    # Otherwise the quantity that the goal keeps or enters counts at the last price.
+    kept_quantity = min(instrument.position_on(goal.side), goal.max_quantity)
+    quantity = max(kept_quantity, entry.quantity if entry else ZERO)
+    if not quantity:
+        return None
+    notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
+    return goal.side * notional / equity
+
+
+def has_rejected_entry(instrument: InstrumentState) -> bool:
+    """Return whether risk has rejected an instrument's entry at its last decision.
+
+    An entry that only waits for other instruments' exits to free headroom does not count, because it will go ahead.
+    """
+    deferral = instrument.deferral
+    return deferral is not None and not deferral.awaits_exits_since

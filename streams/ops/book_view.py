@@ -33,6 +33,8 @@ ASSUME_PROCESSED_AFTER_NS = NS_PER_MIN
 """A command is assumed to be processed once the desk's time is this far past the command's."""
 MAX_EXECUTOR_SILENCE_NS = 30 * NS_PER_S
 """The age of an executor's last report above which the executor counts as missing."""
+MAX_ORDER_WAIT_NS = 10 * NS_PER_S
+"""How long the user's own executor or the simulated one may leave an order unanswered before that is reported."""
 CHECK_EXECUTOR_ADVICE = "read its log, and check the position at the venue"
 UNANSWERED_ORDER_TEXT = f"has not answered an order; {CHECK_EXECUTOR_ADVICE}"
 
@@ -208,13 +210,16 @@ class BookView(msgspec.Struct, kw_only=True):
         `with_entry_bans=False` leaves out those whose problem blocks only entries.
         """
         unanswered_ns = self.desk_time - self.unanswered_since if self.unanswered_since else 0
+
+        # The user's own executor trades any account that Quorum's does not. It may also have taken the orders of a book
+        # without accounts, which would otherwise trade on paper.
         has_own_executor_account = self.accounts != self.quorum_executor_venues
         has_own_executor = has_own_executor_account or (self.has_other_executor and not self.accounts)
         paper_round_trip_ns = 2 * self.simulated_latency_ns
 
-        if has_own_executor and unanswered_ns > MAX_RECORD_AGE_NS:
+        if has_own_executor and unanswered_ns > MAX_ORDER_WAIT_NS:
             yield f"your executor {UNANSWERED_ORDER_TEXT}"
-        elif not self.accounts and unanswered_ns > MAX_RECORD_AGE_NS + paper_round_trip_ns:
+        elif not self.accounts and unanswered_ns > MAX_ORDER_WAIT_NS + paper_round_trip_ns:
             yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
         elif unanswered_ns > MAX_EXECUTOR_SILENCE_NS and not any(self._quorum_executor_problems(now)):
             # Quorum's executor gets more time, because it may wait for the venue at first.
@@ -304,12 +309,15 @@ class BookView(msgspec.Struct, kw_only=True):
 
         positions = dict(self.reported_positions)
         for instrument, change in self.last_position_changes.items():
-            if self._processed_seq < change.seq <= self.last_position_change_seq:
+            is_after_report = change.seq > self._processed_seq
+            is_beyond_newest_change = change.seq > self.last_position_change_seq
+            if is_after_report and not is_beyond_newest_change:
                 positions[instrument] = change.quantity
         return {instrument: position for instrument, position in sorted(positions.items()) if position != 0}
 
     @property
     def _projected_positions(self) -> dict[str, Decimal]:
+        """Return the signed position by instrument according to single events alone, without the desk's report."""
         return {instrument: change.quantity for instrument, change in sorted(self.projection.positions.items())}
 
     @property
@@ -482,7 +490,8 @@ class BookView(msgspec.Struct, kw_only=True):
         if self.stop_reason:
             return self.last_alert
 
-        # While a breaker waits for an operator, routine alerts must not hide a critical one since it tripped.
+        # A breaker with no reset time (`until` is 0) waits for an operator. While one does, routine alerts must not
+        # hide a critical alert that was raised since it tripped.
         indefinite_trips = (trip for trip in self.projection.breakers.values() if trip.until == 0)
         halted_at = min((trip.observed_at for trip in indefinite_trips), default=0)
         if self.last_critical_alert and 0 < halted_at <= self.last_critical_alert.observed_at:

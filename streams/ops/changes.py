@@ -56,13 +56,15 @@ class Start(NamedTuple):
     """Whether a book that begins now is traded by the user's own executor."""
 
     def requests(self, operator: str, reason: str = "") -> list[BookChangeRequested]:
-        """Return the request that applies the file's edits, if one is needed.
+        """Return the one request that starts a new book or applies the edits in its file; none if nothing is needed.
 
-        Raises BookError if it is too long, or if this operator may not recover the book.
+        Raises BookError if the settings are too long, or if the log has lost them and `operator` may not restore them.
         """
         if not self.is_edited:
             return []
         request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
+
+        # A new book has no running settings. If it names accounts, those say which executor trades it.
         if self.running is None:
             return [replace(request, own_executor=self.own_executor and not self.book.accounts)]
 

@@ -124,7 +124,7 @@ def _wait_for_venue_answers(
     if rejection is None or rejection.order not in order_ids:
         return outcome
 
-    # The command counts as refused only if it has no other order, as a reversal has.
+    # A reversal sends two orders, and the other one may have traded. So only a single order's rejection is a refusal.
     text = f"{outcome.decision_text}, but the executor reports a rejection: {rejection.reason}"
     return replace(outcome, decision_text=text, refusal=text if len(order_ids) == 1 else "")
 
@@ -192,7 +192,11 @@ def _events_caused_by[E: Event](event_log: EventLog, event_type: type[E], comman
 
 
 def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last_seq: int = 0) -> Iterator[Event]:
-    """Yield the events on a topic that followed from a book's journal record `seq`, or from there to `last_seq`."""
+    """Yield the events that a book's desk has written to a topic while it processed the records `seq` to `last_seq`.
+
+    Without `last_seq`, only the journal record `seq` counts. The topic is read backwards in blocks of events, and only
+    its newest `MAX_SEARCHED_BLOCKS` are searched.
+    """
     last_seq = max(seq, last_seq)
     for block in islice(event_log.newest(topic, book), MAX_SEARCHED_BLOCKS):
         yield from (event for event in block if seq <= event.seq <= last_seq)
@@ -218,14 +222,20 @@ def _with_exposure_after_kill(
         if report is None:
             continue
 
-        # Only a look at the account since the kill can show that nothing remains there.
+        # The executor reports when it last read the account, and describes in words what it saw there.
         was_read_since_kill = report.counted_at >= killed_at
-        if report.left:
-            still_open.append(f"{report.venue} {'shows' if was_read_since_kill else 'last showed'} {report.left}")
+        books_remainder = report.left
+        owners_holding = report.others
+
+        # Only a reading since the kill can show that nothing of the book's remains at the venue.
+        if books_remainder:
+            still_open.append(f"{report.venue} {'shows' if was_read_since_kill else 'last showed'} {books_remainder}")
         elif not was_read_since_kill and not open_in_book:
             still_open.append(f"possibly something at {report.venue}, which has not been read since the kill")
-        if report.others:
-            owner_holdings.append(report.others)
+
+        # What the account's owner holds outside the book is only mentioned, as a kill does not close it.
+        if owners_holding:
+            owner_holdings.append(owners_holding)
 
     return replace(
         outcome,

@@ -50,10 +50,10 @@ def export(
 ) -> Exported:
     """Export the log of the book `name` into the folder `out`, as `book.json` and `log/`.
 
-    The export ends at the journal record `last`, or by default at the last one that the desk has processed. The
-    settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without `market_data`,
-    the journal has no market events, as after a local replay, where the archive contains them. Inputs that the journal
-    lacks are recorded for the audit, unless the caller knows that it `has_all_inputs`.
+    `book` provides the settings if the log has none. That is so in a rehearsal: a backtest that is run through Kafka.
+    `market_data=False` leaves market events out of the journal, as a local replay does, whose archive has them.
+    `last` is the journal record at which the export ends; by default the last one that the desk has processed.
+    `has_all_inputs=True` skips the search for inputs that the journal lacks, whose result the audit otherwise gets.
 
     Raises LogError if the desk has processed nothing yet, and DivergedError if the journal is lost or has a gap.
     """
@@ -90,18 +90,11 @@ def copy_log(
     journal = chain.from_iterable(event_log.journal(name))
     file_log = FileLog(out)
     newest_settings = None
-    copied_seq = 0
     derived_count = 0
     duplicate_count = 0
     try:
-        for record in takewhile(lambda record: record.seq <= last_seq, journal):
-            if record.seq != copied_seq + 1:
-                raise DivergedError(
-                    f"{event_log.where}: journal records of {name} are missing between {copied_seq} and {record.seq}"
-                )
-            copied_seq = record.seq
-            if market_data or type(record) not in MARKET_EVENTS:
-                file_log.journal(record)
+        records = takewhile(lambda record: record.seq <= last_seq, journal)
+        copied_seq = _copy_journal(records, file_log, event_log.where, name, market_data=market_data)
 
         # A desk that was killed sends its last events again, and the audit expects each only once.
         for topic in DERIVED_TOPICS:
@@ -118,6 +111,21 @@ def copy_log(
     finally:
         file_log.close_files()
     return Exported(copied_seq, derived_count, duplicate_count, log_sha256), newest_settings
+
+
+def _copy_journal(records: Iterable[Event], file_log: FileLog, where: str, book: str, *, market_data: bool) -> int:
+    """Write a book's journal records to `file_log`, and return the `seq` of the last one; 0 if there is none.
+
+    Market events are written only with `market_data`. Raises DivergedError for a gap, naming `where` they were read.
+    """
+    copied_seq = 0
+    for record in records:
+        if record.seq != copied_seq + 1:
+            raise DivergedError(f"{where}: journal records of {book} are missing between {copied_seq} and {record.seq}")
+        copied_seq = record.seq
+        if market_data or type(record) not in MARKET_EVENTS:
+            file_log.journal(record)
+    return copied_seq
 
 
 def _flag_duplicates(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:

@@ -33,11 +33,11 @@ def check_feeds(book: Book, feeds: Mapping[str, Kind]) -> None:
     """Load the markets of every exchange feed, and log the book's trading filters that a venue would not accept.
 
     Raises FeedError if an exchange lacks a symbol or denies access. One that is down is checked when the book warms up.
-    A feed that is opened with the same settings starts with these markets.
+    The loaded markets are cached, so a feed that is later opened with the same settings need not load them again.
     """
     for name, settings in feeds.items():
         try:
-            _check_and_fetch(book, {name: settings}, now=0, bar_count=0)
+            _check_and_fetch(book, {name: settings}, now=0, bar_count=0)  # no bars are fetched, so no time matters
         except DeniedError:  # unlike an outage, this does not end by itself
             raise
         except UnreachableError as error:
@@ -47,11 +47,11 @@ def check_feeds(book: Book, feeds: Mapping[str, Kind]) -> None:
 def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: str) -> list[HistoryGiven]:
     """Fetch a book's warm-up bars before `now` from its exchanges, as one event per instrument that has candles.
 
-    The feeds are checked as in `check_feeds`.
+    If a live feed will publish the book's bars, the newest closed bar is left out. That feed, started from
+    `history_ends`, then sends it at once, so the strategy decides without waiting for the next bar.
 
-    The newest closed bar is left to a feed of the book's bars. The rule is then called on it at once, and the book
-    takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
-    a topic, so this raises UntrustedError unless its files may run here. Raises UnreachableError during an outage.
+    Raises FeedError as `check_feeds` does, and UnreachableError during an outage. Raises UntrustedError if the book's
+    Python files may not run on this machine, because its settings may have come from a topic.
     """
     history = LiveHistory(book)
     instruments = tuple(instrument.id for instrument in book.instruments)
@@ -69,10 +69,9 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     except ValueError as error:
         raise FeedError(f"an indicator of {book.name} fails on the venue's history: {error}") from None
 
-    # If the corporate actions are unknown, the venue has adjusted its bars itself, for all of them up to now.
-    return [
-        replace(event, adjusted_until=now) if fetched[event.instrument].actions is None else event for event in events
-    ]
+    # Where a venue could not list the corporate actions, it has adjusted the bars itself for all splits up to now.
+    adjusted_by_venue = {instrument for instrument, past in fetched.items() if past.actions is None}
+    return [replace(event, adjusted_until=now) if event.instrument in adjusted_by_venue else event for event in events]
 
 
 def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:

@@ -196,16 +196,12 @@ class _InputCheck:
             age_ns = self._journal.last_record_at - written_at
             label = f"{type(event).__name__} {event.id} at {record.location}, written {moment(written_at)} UTC"
 
-            # A refusal that cannot be predicted is ruled out only while its dead letter would have to exist.
-            would_have_dead_letter = MAX_LAG_NS < age_ns < DEAD_LETTER_RETENTION_NS
-            may_be_refused = is_invalid or (_has_unpredictable_refusal(event) and not would_have_dead_letter)
-
             if self._was_deleted(record.topic, written_at):
                 unchecked_by_reason["an alert says that their topic lost records before they were read"].append(label)
             elif not self._must_have_been_read(record, age_ns, next_offsets):
                 if age_ns > BEHIND_NS:  # a younger record is merely on its way
                     unchecked_by_reason["the sequencer may not have read them yet"].append(label)
-            elif may_be_refused:
+            elif is_invalid or _may_be_refused_without_trace(event, age_ns):
                 unchecked_by_reason["they were probably refused, although no dead letter was found"].append(label)
             else:
                 same_id_seqs = self._journal.seqs_by_digest(event).values()
@@ -228,8 +224,16 @@ class _InputCheck:
 
     def _was_deleted(self, topic: str, written_at: int) -> bool:
         """Return whether a sequencer has reported, after this time, that unread records of a topic were deleted."""
+        # Such an alert is recognized by its id, which is derived from the topic, the book and the alert's time.
         later_alerts = (alert for alert in self._worker_alerts if alert.observed_at >= written_at)
         return any(alert.id == deletion_alert(topic, self._book, alert.observed_at).id for alert in later_alerts)
+
+
+def _may_be_refused_without_trace(event: Event, age_ns: int) -> bool:
+    """Return whether an input of this age may have been refused, although no check here and no dead letter says so."""
+    # A younger input's dead letter may not have arrived yet, and an older one's has expired.
+    would_have_dead_letter = MAX_LAG_NS < age_ns < DEAD_LETTER_RETENTION_NS
+    return _has_unpredictable_refusal(event) and not would_have_dead_letter
 
 
 def _has_unpredictable_refusal(event: Event) -> bool:
@@ -238,6 +242,7 @@ def _has_unpredictable_refusal(event: Event) -> bool:
 
 
 def _list_first_few(labels: list[str]) -> str:
+    """Join the first few labels into one text, and say how many more there are."""
     text = "; ".join(labels[:MAX_NAMED_RECORDS])
     omitted_count = len(labels) - MAX_NAMED_RECORDS
     return f"{text}; and {omitted_count:,} more" if omitted_count > 0 else text

@@ -177,12 +177,14 @@ class Overview:
     # Handlers filter out what arrives late or twice, and pass the rest to the projection
 
     def project(self, view: BookView, event: Event) -> None:
+        """Pass an event that needs no filtering straight to the book's projection."""
         view.projection.apply(event)
 
     def on_book_changed(self, view: BookView, event: BookChanged) -> None:
         view.apply_settings(event)
 
     def on_executor_reported(self, view: BookView, event: ExecutorReported) -> None:
+        """Keep an executor's heartbeat as the newest report from its venue."""
         view.executors[event.venue] = event
 
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
@@ -204,6 +206,7 @@ class Overview:
         view.valuation = event.valuation
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
+        """Apply a position's change, and keep it to update the positions in the desk's last progress report."""
         view.last_position_change_seq = event.seq
         view.last_position_changes[event.instrument] = event
         view.projection.apply(event)
@@ -238,6 +241,7 @@ class Overview:
             view.projection.apply(answer)
 
     def on_corporate_action_applied(self, view: BookView, event: CorporateActionApplied) -> None:
+        """Apply a corporate action only once, because a split that is read twice would be counted twice."""
         key = view.book, event.id
         if key not in self._applied_corporate_actions:
             self._applied_corporate_actions.add(key)
@@ -247,8 +251,8 @@ class Overview:
         """Use an executor's copy of an order or a cancel, in case the original is lost or too old to be read."""
         request = original_of(event)
         if isinstance(request, OrderRequested):
-            # An executor with a new secret also copies orders that ended long ago. They would seem to be working, so a
-            # copy counts only once an answer to it is read.
+            # An executor signs its copies. When its signing secret changes, it also copies orders that ended long ago.
+            # They would seem to be working, so a copy counts only once an answer to it is read.
             self._copies_awaiting_answer[view.book, request.id] = request
         elif request is not None:
             self.apply(request)
@@ -271,23 +275,28 @@ class Overview:
         view.projection.apply(event)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
+        """Show a request to confirm a trade only once, so that a repeat cannot reopen one that was decided."""
         if event.id not in view.confirmation_ids:
             view.confirmation_ids.add(event.id)
             view.projection.apply(event)
 
     def on_trade_requested(self, view: BookView, event: TradeRequested) -> None:
+        """Remember the id of an operator's request for a manual trade."""
         view.manual_trade_ids.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
+        """Show a text as waiting for a person's review, unless the decision on it has been read already."""
         if (view.book, event.cause) not in self._decided_texts:
             view.projection.apply(event)
 
     def on_text_decided(self, view: BookView, event: TextAccepted | TextRejected | NewsVetted | NewsDiscarded) -> None:
+        """Take a text off the list for review, and remember its id (`event.text`) in case its flag is read later."""
         if event.text:
             self._decided_texts.add((view.book, event.text))
             view.projection.flagged.pop(event.text, None)
 
     def on_command(self, view: BookView, event: BookPaused | BookResumed | KillSwitchPulled) -> None:
+        """Store an operator's command. It affects the book's status only once the desk has processed it."""
         view.commands.append(event)
 
 

@@ -66,13 +66,17 @@ _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 _HANDLED_TYPES = frozenset(map(str.encode, HANDLED_TYPES))
 _TIMELINE_PARTITIONS = partitions_of(topic for topic in PARTITIONS_OF if topic in READ)
 _TRADING_TOPICS = (*(topic.name for topic in TOPICS if topic.is_input), JOURNAL, REQUESTS, ORDERS, PROGRESS, BOOKS)
-_ORDERED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
+_EXECUTION_REPORTS = OrderAnswer | PlacementStarted | PlacementChanged
 
 
 class KafkaWatcher(Watcher):
     """Reads the topics of a namespace into an overview."""
 
     def __init__(self, kafka: Kafka, newest: Mapping[str, int] | None = None) -> None:
+        """Prepare to read `newest[topic]` recent offsets of each partition of the given topics.
+
+        Without `newest`, all topics of a full overview are read, and open transactions that block them are reported.
+        """
         super().__init__(newest)
         self._kafka = kafka
         self._reader = _reader(kafka)
@@ -104,24 +108,11 @@ class KafkaWatcher(Watcher):
         """Read the newest records of the watched topics into the overview."""
         blocked = self._blocked_partitions()  # first, because it may take a while, and what is read should be fresh
         partitions = current_partitions(self._kafka, self._offset_counts)
-        bounds = bounds_of(self._kafka, partitions)
-
-        # Each partition is read from its newest offsets on. Today's profit needs `portfolio` since yesterday too.
-        yesterday_offsets = self._portfolio_offsets_of_yesterday() if PORTFOLIO in self._offset_counts else {}
-        start_offsets = {}
-        for partition, (first_offset, end_offset) in bounds.items():
-            topic, number = partition
-            wanted_offset = min(end_offset - self._offset_counts[topic], yesterday_offsets.get(partition, end_offset))
-            start_offsets[partition] = max(first_offset, wanted_offset)
-            if wanted_offset > first_offset and topic in _STATEFUL_TOPICS:  # skipped records may still matter
-                self.overview.partly_read_partitions.add(number)
-        for partition, offset in self._fill_offsets_for_orders(start_offsets).items():
-            start_offsets[partition] = min(offset, start_offsets[partition])
+        start_offsets = self._plan_reading(bounds_of(self._kafka, partitions))
 
         # Settings are read first, because they decide which fills a book trusts.
-        settings_offsets = {
-            (topic, number): start_offsets.pop((topic, number)) for topic, number in partitions if topic == BOOKS
-        }
+        settings_partitions = [(topic, number) for topic, number in partitions if topic == BOOKS]
+        settings_offsets = {partition: start_offsets.pop(partition) for partition in settings_partitions}
         for offsets in (settings_offsets, start_offsets):
             messages = chain.from_iterable(self._reader.read_to_end(offsets))
             for message in _merge_by_write_time(messages):
@@ -133,6 +124,26 @@ class KafkaWatcher(Watcher):
 
     def __exit__(self, *_: object) -> None:
         self._reader.close()
+
+    def _plan_reading(self, bounds: Mapping[PartitionId, tuple[int, int]]) -> dict[PartitionId, int]:
+        """Return the offset from which to read each partition, given its first and end offsets in `bounds`.
+
+        The overview is told of each partition whose skipped records may concern open positions, orders or breakers.
+        """
+        # Each partition is read from its newest offsets on. Today's profit needs `portfolio` since yesterday too.
+        yesterday_offsets = self._portfolio_offsets_of_yesterday() if PORTFOLIO in self._offset_counts else {}
+        start_offsets = {}
+        for partition, (first_offset, end_offset) in bounds.items():
+            topic, number = partition
+            wanted_offset = min(end_offset - self._offset_counts[topic], yesterday_offsets.get(partition, end_offset))
+            start_offsets[partition] = max(first_offset, wanted_offset)
+            if wanted_offset > first_offset and topic in _STATEFUL_TOPICS:
+                self.overview.partly_read_partitions.add(number)
+
+        # The fill topics must reach back as far as the orders, or a completed order would appear as open.
+        for partition, offset in self._fill_offsets_for_orders(start_offsets).items():
+            start_offsets[partition] = min(offset, start_offsets[partition])
+        return start_offsets
 
     def _portfolio_offsets_of_yesterday(self) -> dict[PartitionId, int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
@@ -171,12 +182,14 @@ class KafkaWatcher(Watcher):
             return reader.offsets_at(since_ms_by_partition)
 
     def follow(self, seconds: float) -> None:
+        """Apply the records that arrive within `seconds` to the overview, and update how far the journals reach."""
         _show_blocked_partitions(self.overview, self._blocked_partitions())
         for message in _merge_by_write_time(self._reader.gather(seconds, 10_000)):
             self._apply_message(message)
         self._read_journal_ends()
 
     def _blocked_partitions(self) -> list[BlockedPartition]:
+        """Return the partitions that an open Kafka transaction blocks; none if this watcher does not check that."""
         return self._transactions.blocked() if self._transactions else []
 
     def _apply_message(self, message: Message) -> None:
@@ -229,11 +242,13 @@ def _merge_by_write_time(messages: Iterable[Message]) -> Iterable[Message]:
 
 
 def _written_at_ms(message: Message) -> int:
+    """Return a Kafka message's timestamp, in ms since 1970."""
     _, timestamp_ms = message.timestamp()
     return timestamp_ms
 
 
 def _reader(kafka: Kafka) -> Reader:
+    """Return a Kafka reader that detects the ends of partitions, and also reads partitions that were added."""
     return Reader(kafka, group="watcher", reset="earliest", finds_ends=True, reads_added_partitions=True)
 
 
@@ -241,6 +256,7 @@ class KafkaFollower(TimelineFollower):
     """Follows all books of a namespace."""
 
     def __init__(self, kafka: Kafka, history_s: float) -> None:
+        """Prepare to follow the books on `kafka`, beginning with about the last `history_s` seconds of the journals."""
         super().__init__(history_s)
         self._kafka = kafka
         self._reader = _reader(kafka)
@@ -250,6 +266,7 @@ class KafkaFollower(TimelineFollower):
         self._reader.close()
 
     def poll(self) -> list[Message]:
+        """Return the messages that arrive within `POLL_S`, after updating each book's notice of blocked partitions."""
         _show_blocked_partitions(self.overview, self._transactions.blocked())
         return self._reader.gather(POLL_S, 1_000)
 
@@ -373,8 +390,8 @@ def _with_inferred_seqs(inputs: list[Event], desk_outputs: list[Event], last_seq
             yield replace(event, book=result.book, seq=result.seq, observed_at=result.observed_at)
             continue
 
-        # A command or a fill always causes an output, so the desk never saw one without.
-        may_cause_no_output = isinstance(event, _ORDERED_BY_TIME) and not isinstance(event, OrderFilled)
+        # A command or a fill always causes an output. One that has none never reached the desk, and is left out.
+        may_cause_no_output = isinstance(event, _EXECUTION_REPORTS) and not isinstance(event, OrderFilled)
         if not (outputs and may_cause_no_output):
             continue
 

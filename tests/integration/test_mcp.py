@@ -42,6 +42,7 @@ def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.policy.authority.MAX_DELAY_S"):
         monkeypatch.setattr(f"quorum.{name}", PATIENCE_S)
     monkeypatch.setattr("quorum.streams.ops.book_view.MAX_RECORD_AGE_NS", NS_PER_DAY)
+    monkeypatch.setattr("quorum.streams.ops.book_view.MAX_ORDER_WAIT_NS", NS_PER_DAY)
     monkeypatch.setattr("quorum.streams.workers.sequencer.numbering.BEHIND_NS", NS_PER_DAY)
     with serving_live(kafka, BOOK) as running:
         for instrument, bid in ((DEAR, 100.0), (CHEAP, 99.0)):

@@ -110,11 +110,11 @@ def process(partition: DeskPartition, batch: RecordBatch) -> None:
         if runner is None:  # the book has retired
             continue
 
-        partition.send_ahead_of(runner, records)
+        partition.send_version_and_repeats(runner, records)
         events = runner.feed(records)  # all stages run in here, from ingestion to risk and orders
         for event in events:
             partition.publisher.send(event)
-        partition.monitor(runner, events)
+        partition.count_and_log(runner, events)
 
     # An executor may have lost an exit, or be overdue with an order.
     for book in batch.by_book.keys() & partition.runners.keys():
@@ -137,7 +137,8 @@ def commit(partition: DeskPartition, sent_before: int) -> None:
     else:  # most records produce no events, and progress needs no confirmation
         publisher.poll()
 
-    # The reports share a partition, so the last one shows whether the broker accepts them.
+    # Asking the broker to acknowledge a record is slow. All reports go to the same Kafka partition, so only the last
+    # one is watched for a failure of its delivery.
     while partition.unsent_progress:
         _, progress = partition.unsent_progress.popitem()
         is_last = not partition.unsent_progress

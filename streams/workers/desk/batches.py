@@ -31,28 +31,31 @@ def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
     Records are joined if they continue the same books with nothing but prices and clock events. Any other record is a
     batch by itself.
     """
-    first = None
+    # These describe the batch that is being collected.
+    first_frame = None
     last_offset = 0
-    joined: dict[str, list[Event]] = {}
+    batch_by_book: dict[str, list[Event]] = {}
     is_foreign = False
-    for frame in frames:
-        journal_records = frame.records()
-        by_book = group_by_book(journal_records or ())
 
-        has_same_books = bool(joined) and joined.keys() == by_book.keys()
-        if has_same_books and all(_may_join(joined[book], by_book[book]) for book in joined):
-            for book, records in by_book.items():
-                joined[book] += records
+    for frame in frames:
+        journal_records = frame.records()  # None for a foreign record, which no sequencer wrote
+        frame_by_book = group_by_book(journal_records or ())
+
+        has_same_books = bool(batch_by_book) and batch_by_book.keys() == frame_by_book.keys()
+        if has_same_books and all(_may_join(batch_by_book[book], frame_by_book[book]) for book in batch_by_book):
+            for book, records in frame_by_book.items():
+                batch_by_book[book] += records
         else:
-            if first:
-                yield RecordBatch(first, last_offset, joined, is_foreign)
-            first = frame
-            joined = by_book
+            # The batch so far is complete, and this record begins the next.
+            if first_frame:
+                yield RecordBatch(first_frame, last_offset, batch_by_book, is_foreign)
+            first_frame = frame
+            batch_by_book = frame_by_book
             is_foreign = journal_records is None
         last_offset = frame.offset
 
-    if first:
-        yield RecordBatch(first, last_offset, joined, is_foreign)
+    if first_frame:
+        yield RecordBatch(first_frame, last_offset, batch_by_book, is_foreign)
 
 
 def _may_join(earlier: list[Event], later: list[Event]) -> bool:

@@ -125,7 +125,7 @@ class DeskPartition:
         self.runners[book] = runner
         return runner
 
-    def send_ahead_of(self, runner: BookRunner, records: Sequence[Event]) -> None:
+    def send_version_and_repeats(self, runner: BookRunner, records: Sequence[Event]) -> None:
         """Send what must precede a book's decisions on `records`: its software version, and repeated requests."""
         # An audit needs to know which software has decided, from the first record on.
         is_beginning = not runner.seq and runner.failure is None
@@ -146,7 +146,7 @@ class DeskPartition:
 
     # After a book was fed
 
-    def monitor(self, runner: BookRunner, events: Sequence[Event]) -> None:
+    def count_and_log(self, runner: BookRunner, events: Sequence[Event]) -> None:
         """Count the events that a book has just emitted in the metrics, and log its failure once if it has stopped."""
         self.meter.processed(runner.name, runner.seq, runner.now, events)
 
@@ -172,18 +172,26 @@ class DeskPartition:
                 progress = runner.progress_report()
                 self.unsent_progress[book] = progress
                 show_value(progress)
-
-                desk = runner.running.desk
-                value = progress.valuation
-                if desk and value and not runner.running.is_retired and lacks_essential_prices(desk, value):
-                    self.books_without_prices[book] = value
-                else:
-                    self.books_without_prices.pop(book, None)
+                self._update_price_health(runner, progress.valuation)
 
             gauges = standing_of(runner, self.unsent_progress.get(book))
             if gauges:
                 show_standing(book, gauges)
 
+        self._drop_retired_books()
+
+    def _update_price_health(self, runner: BookRunner, value: BookValue | None) -> None:
+        """Enter a book in `books_without_prices` if its latest `value` lacks essential prices, or else remove it."""
+        desk = runner.running.desk
+        if desk is None or value is None or runner.running.is_retired:  # it has not started, or has ended
+            self.books_without_prices.pop(runner.name, None)
+        elif lacks_essential_prices(desk, value):
+            self.books_without_prices[runner.name] = value
+        else:
+            self.books_without_prices.pop(runner.name, None)
+
+    def _drop_retired_books(self) -> None:
+        """Drop the runners and metrics of the retired books. Their names are kept, since records may still arrive."""
         retired_books = [book for book, runner in self.runners.items() if runner.running.is_retired]
         for book in retired_books:
             del self.runners[book]
@@ -223,9 +231,12 @@ class DeskPartition:
                 self._rounds_to_skip[book] -= 1
                 continue
 
-            # A book may have retired since the round began. One that has stopped keeps its last sound snapshot.
             runner = self.runners.get(book)
-            if runner is None or runner.failure is not None or runner.running.desk is None:
+            if runner is None:  # the book has retired since the round began
+                continue
+
+            # A book that has stopped keeps its last sound snapshot. One without settings has no desk to save yet.
+            if runner.failure is not None or runner.running.desk is None:
                 continue
 
             saved = runner.to_snapshot()

@@ -71,7 +71,9 @@ def replay_journal(
     message_count = 0
     for message in read_partition(partition.kafka, JOURNAL, partition.number, start_offset):
         offset = cast("int", message.offset())
-        if not replaying or (offset >= end_offset and not muted):
+        # A report may lie beyond `end_offset`, so the replay goes on while a book is muted.
+        have_all_caught_up = offset >= end_offset and not muted
+        if have_all_caught_up or not replaying:
             break
         records = (record for record in journal_records_of(message) if record.book in replaying)
         _replay_records(partition, records, offset, muted)
@@ -101,11 +103,11 @@ def _replay_records(partition: DeskPartition, records: Iterable[Event], offset: 
         if book in muted:
             events = runner.feed(book_records)
         else:
-            partition.send_ahead_of(runner, book_records)
+            partition.send_version_and_repeats(runner, book_records)
             events = runner.feed(book_records)
             for event in events:
                 partition.publisher.send(event)
-        partition.monitor(runner, events)
+        partition.count_and_log(runner, events)
 
         # The book's snapshot may be from a later offset, since all books are replayed from the earliest one.
         partition.resume_offsets[book] = max(offset + 1, partition.resume_offsets[book])
@@ -117,7 +119,9 @@ def _resume_sending(partition: DeskPartition, runner: BookRunner) -> None:
     partition.repeat_unanswered(runner)
 
     software = this_software()
-    if runner.software == software or runner.failure is not None or not runner.seq:
+    has_decided = runner.seq > 0
+    is_upgrade = has_decided and runner.software != software
+    if not is_upgrade or runner.failure is not None:  # a stopped book decides nothing with either version
         return
 
     log.warning(

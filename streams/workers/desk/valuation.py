@@ -23,7 +23,9 @@ def value_of(desk: Desk) -> BookValue:
     """Return the book's equity and positions as of its last journal record, and which of its prices are stale."""
     with_position = [instrument for instrument in desk.instrument_list if instrument.position.quantity]
     needing_prices = [
-        instrument for instrument in desk.instrument_list if instrument.position.quantity or not _is_idle(instrument)
+        instrument
+        for instrument in desk.instrument_list
+        if instrument.position.quantity or not _is_closed_to_entries(instrument)
     ]
 
     # Only the price of a market that is open now can be stale. If the feed has died, all of those are.
@@ -33,7 +35,10 @@ def value_of(desk: Desk) -> BookValue:
         stale = trading
     else:
         stale = [instrument for instrument in trading if _is_stale(desk, instrument)]
-    next_open_at = 0 if trading else min(min(open_times, default=0), LATEST_NS - 1)
+
+    # While all markets are closed, the value says when the first opens. An event's times must be before `LATEST_NS`.
+    first_open_at = min(open_times, default=0)
+    next_open_at = 0 if trading else min(first_open_at, LATEST_NS - 1)
 
     # The value is as old as the oldest price of a position. A flat book shows the age of the prices that it watches.
     priced_instruments = with_position or trading or needing_prices
@@ -64,17 +69,19 @@ def lacks_essential_prices(desk: Desk, value: BookValue) -> bool:
     # A book that an operator has paused or killed opens nothing, so it needs no other prices.
     if any(restriction.source == "operator" for restriction in desk.breakers.restrictions.values()):
         return False
-    tradable_count = sum(not _is_idle(instrument) for instrument in desk.instrument_list)
+    tradable_count = sum(not _is_closed_to_entries(instrument) for instrument in desk.instrument_list)
     return value.stale_count >= tradable_count
 
 
 def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
     """Return a position's latest price, and its unrealized profit in the book's currency."""
-    # What was bought with exchanged cash counts at what was paid for it, and the rest at the present rate.
+    # A position in a foreign currency may have been paid for by exchanging the book's cash. That share of its cost
+    # counts at the rate of the exchange, and the rest at the present rate.
     purchase = desk.accounts.purchases.get(instrument.name)
-    exchanged = purchase.foreign_cost if purchase else ZERO
-    paid = purchase.cost_in_book_currency if purchase else ZERO
-    cost = paid + converted(instrument.position.cost - exchanged, valuation.exchange_rate(desk, instrument))
+    exchanged_foreign_cost = purchase.foreign_cost if purchase else ZERO
+    exchanged_book_cost = purchase.cost_in_book_currency if purchase else ZERO
+    remaining_foreign_cost = instrument.position.cost - exchanged_foreign_cost
+    cost = exchanged_book_cost + converted(remaining_foreign_cost, valuation.exchange_rate(desk, instrument))
 
     return PositionValue(
         instrument=instrument.name,
@@ -84,10 +91,11 @@ def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
     )
 
 
-def _is_idle(instrument: InstrumentState) -> bool:
+def _is_closed_to_entries(instrument: InstrumentState) -> bool:
     """Return whether the book can open no position in an instrument, and so needs no prices of it while it is flat."""
-    restrictions = instrument.restrictions
-    return instrument.spec.closing or instrument.is_gone or EXPIRING in restrictions or NOT_CURRENT in restrictions
+    is_leaving_book = instrument.spec.closing or instrument.is_gone
+    is_untraded_future = EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
+    return is_leaving_book or is_untraded_future
 
 
 def _opens_at(instrument: InstrumentState, at: int) -> int:
@@ -108,10 +116,12 @@ def _is_stale(desk: Desk, instrument: InstrumentState) -> bool:
 def _have_ticks_ceased(desk: Desk, trading: Sequence[InstrumentState]) -> bool:
     """Return whether a book that was getting quotes or trades hears nothing from any of its open markets.
 
-    By the age of its prices alone, a book with daily bars would look well for two days after its feed has died. What a
-    book has added to the usual `max_price_age_s`, as for a thin market, is allowed here too.
+    By the age of its prices alone, a book with daily bars would look well for two days after its feed has died.
     """
-    extra_age_s = max(0, desk.limits.max_price_age_s - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+    # Ticks may pause for `USUAL_PRICE_AGE_S`. A book that has raised its limit on a price's age above the default, as
+    # for a thin market, may be silent for that much longer.
+    default_max_age_s = max(USUAL_PRICE_AGE_S, 2 * desk.bar_s)
+    extra_age_s = max(0, desk.limits.max_price_age_s - default_max_age_s)
     silent_since = desk.now - (USUAL_PRICE_AGE_S + extra_age_s) * NS_PER_S
     if any(instrument.market.seen_at >= silent_since for instrument in trading):
         return False

@@ -62,9 +62,10 @@ class FeedPlan:
         return feeds
 
     def check(self, books: Sequence[Book], running_books: Collection[Book]) -> list[str]:
-        """Return the instruments that get no prices. Raises FeedError for a mistake, but not for an outage.
+        """Check the feeds that these books need, and return the instruments that no feed gives prices.
 
-        No venue is asked for `running_books`: they must continue through an outage or a delisting.
+        Raises FeedError for a mistake in the settings, but not for a venue's outage. The instruments of `running_books`
+        are not looked up at their venues, because those books must continue through an outage or a delisting.
         """
         feeds = self.feeds(books)
         for name, settings in feeds.items():
@@ -94,7 +95,8 @@ def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[Ale
             text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
             yield event(f"{PART}/{severity}", severity=severity, text=text)
 
-    # A hold of prices gets an event of its own, whose key and kind tell `quorum status` which instrument it concerns.
+    # An alert that a feed holds an instrument's prices back, or lets them flow again, gets a separate event. Its key
+    # and kind tell `quorum status` which instrument it concerns.
     for alert in book_alerts:
         if alert.is_about_hold:
             text = alert.text[:MAX_NOTE_CHARS]
@@ -121,6 +123,7 @@ class BookFeeds(WorkerService):
         health: Health,
         operator: str,
     ) -> None:
+        """Serve the books of `registry` that are in `names`. Their history is sent in the name of `operator`."""
         self._log = event_log
         self._registry = registry
         self._book_names = names
@@ -133,7 +136,7 @@ class BookFeeds(WorkerService):
         """Why books wait for their history, by name."""
 
     def turns(self) -> Turns:
-        """Start and end the feeds' threads as the books change."""
+        """Start and end the feeds' threads as the books change, and retry the histories that could not be fetched."""
         served_books: list[Book] = []
         running_feeds: dict[str, Kind] = {}
         history_end_by_stream: dict[Stream, Newest] = {}
@@ -163,16 +166,28 @@ class BookFeeds(WorkerService):
                 for book in books:
                     if have_books_changed or book.name in self._outages:
                         history_end_by_stream |= yield from self._warm_up(book, feeds)
+
+                # A book that is no longer served waits for no history.
                 self._outages = {book.name: self._outages[book.name] for book in books if book.name in self._outages}
                 retry_at_s = time.monotonic() + self._report_health()
 
                 feeds = self._feeds_to_run(books, feeds, running_feeds)
-                threads.stop(*(name for name, settings in running_feeds.items() if feeds.get(name) != settings))
-                for name in feeds.keys() - threads.running.keys():
-                    make = partial(self._make_runner, name, feeds[name], dict(history_end_by_stream))
-                    threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
+                self._replace_feeds(threads, running_feeds, feeds, history_end_by_stream)
                 served_books = books
                 running_feeds = feeds
+
+    def _replace_feeds(
+        self,
+        threads: Threads,
+        running_feeds: Mapping[str, Kind],
+        feeds: Mapping[str, Kind],
+        history_end_by_stream: Mapping[Stream, Newest],
+    ) -> None:
+        """Stop the running feeds that `feeds` drops or changes, and start a thread for every feed that has none."""
+        threads.stop(*(name for name, settings in running_feeds.items() if feeds.get(name) != settings))
+        for name in feeds.keys() - threads.running.keys():
+            make = partial(self._make_runner, name, feeds[name], dict(history_end_by_stream))
+            threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
 
     def _report_health(self) -> float:
         """Report whether a book waits for its history, and return the seconds until that is requested again."""
@@ -214,6 +229,7 @@ class BookFeeds(WorkerService):
         return set(newest_by_stream)
 
     def _alert(self, book: Book, severity: Severity, text: str) -> None:
+        """Log a message about a book's feeds, and publish it as an alert of that book."""
         log.log(INFO if severity == "info" else WARNING, text, extra={"book": book.name})
         self._publish_alerts([book], [FeedAlert(instrument.id, severity, text) for instrument in book.instruments])
 
@@ -233,7 +249,8 @@ class BookFeeds(WorkerService):
             if isinstance(record, BookChangeRequested):
                 break
 
-            # Only a regular clock event counts. One that merely ends a moment comes too early.
+            # Only a periodic clock event counts, whose id is just its time. One that merely ends a moment can follow
+            # the settings before the sequencer reads the book's instruments.
             if record.id == clock_id(book.name, record.observed_at):
                 return True
         return False
@@ -247,7 +264,10 @@ class BookFeeds(WorkerService):
         outage = self._outages.pop(book.name, None)
         newest_block = next(filter(None, self._log.newest(PROGRESS, book.name)), None)
         progress = newest_block[-1] if newest_block else None
-        lacks_bars = outage or (isinstance(progress, JournalProcessed) and progress.bars_needed)
+        is_desk_warming_up = isinstance(progress, JournalProcessed) and bool(progress.bars_needed)
+        lacks_bars = outage is not None or is_desk_warming_up
+
+        # A stream without any bar, as of a new instrument, needs history even if the desk has not asked for it yet.
         if not lacks_bars and self._streams_with_events(streams).issuperset(streams):
             return {}
 

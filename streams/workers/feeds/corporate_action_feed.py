@@ -56,7 +56,8 @@ class ActionsFile:
         now = sink.now()
         for event in self._read():
             event_id = action_id(event.key, event.action, event.occurred_at, "feed")
-            if 0 <= now - event.occurred_at < CATCH_UP_NS and event_id not in self._published_ids:
+            has_recently_come_due = 0 <= now - event.occurred_at < CATCH_UP_NS
+            if has_recently_come_due and event_id not in self._published_ids:
                 self._published_ids.add(event_id)
                 sink.put(replace(event, id=event_id, observed_at=now))
         sink.heartbeat()
@@ -64,5 +65,7 @@ class ActionsFile:
     async def run(self, sink: Sink, since: Since) -> None:
         """Poll until canceled. Raises FeedError if the file has become unusable."""
         while True:
-            await asyncio.sleep(POLL_S)  # first, so that the prices of an outage do not follow a later split
+            # The wait comes first. After an outage, the price feeds can then deliver the missed prices from before a
+            # split ahead of the split itself.
+            await asyncio.sleep(POLL_S)
             self.publish(sink)

@@ -65,6 +65,7 @@ class Suspension:
         self._last_offset_s = self._clock_offset_s()
 
     def _clock_offset_s(self) -> float:
+        """Return by how many seconds the wall clock is ahead of the monotonic clock, which stops during sleep."""
         return self._now() / NS_PER_S - time.monotonic()
 
     def has_happened(self) -> bool:
@@ -88,7 +89,11 @@ class FeedRunnerSink:
         on_alert: Callable[[FeedAlert], None] = lambda _: None,
         check_split: CheckSplit = lambda *_: "no shares",
     ) -> None:
-        """`send` publishes an event; `now` returns the time in ns."""
+        """`send` publishes an event, `now` returns the time in ns, and `on_alert` receives the feed's alerts.
+
+        `check_split` says whether a broker's count of shares confirms a suspected split. By default there are no shares
+        to count.
+        """
         self._check_split = check_split
         self._send = send
         self._meter = meter
@@ -108,9 +113,11 @@ class FeedRunnerSink:
             self._recent_ids.add(id_)
 
     def now(self) -> int:
+        """Return the time in ns with which the feed stamps its events."""
         return self._now()
 
     def heartbeat(self) -> None:
+        """Record that the source is alive, so that it does not count as silent."""
         self.last_received_at = self._now()
 
     def put(self, event: Event) -> None:
@@ -134,6 +141,7 @@ class FeedRunnerSink:
         self._meter.published(event)
 
     def skip(self, why: str) -> None:
+        """Count a message that the feed leaves out on purpose. It still shows that the source is alive."""
         self.heartbeat()
         self._meter.skipped(why)
 
@@ -150,10 +158,15 @@ class FeedRunnerSink:
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
     def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
+        """Log a change in the health of the instrument `key`, and pass it on to the books that trade it.
+
+        `is_about_hold` means that the feed has begun or ceased to hold the instrument's prices back.
+        """
         log.log(INFO if severity == "info" else WARNING, text)
         self._on_alert(FeedAlert(key, severity, text, is_about_hold))
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:
+        """Return what the books know of a price at the time `at` that looks like a split; None to ask again soon."""
         return self._check_split(key, at)
 
 
@@ -211,7 +224,7 @@ class FeedRunner(WorkerService):
     def _count_published(self, feed: ChargingFeed) -> None:
         """Show a feed that pays for its events what was published today, so that it can count their cost.
 
-        On Kafka, the feed may have moved here from another machine, which has its bill. An embedded log never moves.
+        On Kafka, the feed may have run on another machine earlier today, and what it spent there counts toward its cap.
         """
         now = self._sink.now()
         for topic in dict.fromkeys(TOPIC_OF[kind] for kind, _ in self._feed.streams):
@@ -241,17 +254,21 @@ class FeedRunner(WorkerService):
             feed_task.result()  # raises the error that ended the feed
             raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")  # noqa: TRY301
         except (FeedError, OSError) as error:
-            pause_s = self._back_off(error)
-            log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
-            self._alert_if_outage(error, pause_s)
-
-            resume_at = self._sink.now() + pause_s * NS_PER_S
-            while self._sink.now() < resume_at:
-                yield 0
-                self._run_loop_during(runner, asyncio.sleep(min(POLL_S, pause_s)))
-            self._health.running(self._service_name)
+            yield from self._pause_after_failure(runner, error)
         finally:
             runner.run(_cancel(feed_task))
+
+    def _pause_after_failure(self, runner: asyncio.Runner, error: Exception) -> Turns:
+        """Report a failure of the source, and wait until it may be tried again. Yield meanwhile, to allow a stop."""
+        pause_s = self._back_off(error)
+        log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
+        self._alert_if_outage(error, pause_s)
+
+        resume_at = self._sink.now() + pause_s * NS_PER_S
+        while self._sink.now() < resume_at:
+            yield 0
+            self._run_loop_during(runner, asyncio.sleep(min(POLL_S, pause_s)))
+        self._health.running(self._service_name)
 
     def _alert_if_outage(self, error: Exception, pause_s: float) -> None:
         """Raise one alert if the source will have been failing for `OUTAGE_S` by the end of the coming pause."""
@@ -269,6 +286,7 @@ class FeedRunner(WorkerService):
         self._has_alerted = False
 
     def _alert(self, severity: Severity, text: str) -> None:
+        """Raise an alert for every instrument or subject that this feed publishes."""
         for key in dict.fromkeys(key for _, key in self._feed.streams):
             self._on_alert(FeedAlert(key, severity, text))
 
@@ -287,7 +305,8 @@ class FeedRunner(WorkerService):
     def _why_silent(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""
         silent_s = (self._sink.now() - self._sink.last_received_at) / NS_PER_S
-        return f"{self._name}: silent for {silent_s:,.0f} s" if 0 < self._stale_s < silent_s else ""
+        has_limit = self._stale_s > 0  # 0 allows any silence
+        return f"{self._name}: silent for {silent_s:,.0f} s" if has_limit and silent_s > self._stale_s else ""
 
     def _send(self, event: Event) -> None:
         """Hand an event to the publisher. Raises LogError if its queue stays full."""

@@ -132,8 +132,12 @@ class Windows:
 
     def watermark_before(self, ends_at: int) -> Watermark:
         """Return the watermark to resume from in order to publish all windows that end at or after `ends_at`."""
-        earliest_begin = min((ends_at - 1) // interval_ns * interval_ns for interval_ns in self._intervals_ns)
-        return Watermark(finished_at=ends_at + LATENESS_NS - 1, complete_from=earliest_begin)
+        # Of each length, the first such window is the one that contains the last nanosecond before `ends_at`.
+        last_ns = ends_at - 1
+        earliest_begin = min(last_ns // interval_ns * interval_ns for interval_ns in self._intervals_ns)
+
+        # A window is finished `LATENESS_NS` after its end. The watermark stops just short of that.
+        return Watermark(finished_at=last_ns + LATENESS_NS, complete_from=earliest_begin)
 
     def first_needed_offset(self, partition: PartitionId, default: int) -> int:
         """Return the offset of a partition's first record in an open window, or `default` if it has none."""

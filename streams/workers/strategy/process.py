@@ -120,7 +120,8 @@ class StrategyProcess:
         waited_s = 0.0  # counted and not read from a clock, which also runs while both processes are suspended
         while waited_s < HUNG_S:
             if not self._process.poll(POLL_S):
-                if self.code_digests:  # only a user's code can count as hung
+                has_begun_users_code = self.code_digests != ""
+                if has_begun_users_code:  # only that can count as hung
                     waited_s += POLL_S
                 continue
 
@@ -154,8 +155,12 @@ def _log_output(book: str, output: IO[bytes]) -> None:
 
             if line_count <= MAX_LINES_PER_MINUTE:
                 log.info("%s", line.decode(errors="replace").rstrip(), extra={"book": book})
-            elif line_count % MAX_LINES_PER_MINUTE == 1:
-                time.sleep(0.01)  # the rest is dropped, slowly enough that endless output costs the worker nothing
+                continue
+
+            # The other lines are dropped. A pause for every so many of them keeps endless output from taking a core.
+            is_pause_due = line_count % MAX_LINES_PER_MINUTE == 1
+            if is_pause_due:
+                time.sleep(0.01)
 
 
 def _serve(pipe: Connection, name: str, ban_reasons: Mapping[str, str]) -> NoReturn:

@@ -29,7 +29,7 @@ from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.workers.strategy.process import ProcessLostError, StrategyProcess
 
 SAVE_EVERY_NS = 60 * NS_PER_S
-SAVED_BYTES_A_ROUND = 200_000
+MAX_BYTES_PER_SAVE_INTERVAL = 200_000
 """Each multiple of this many bytes in a strategy's snapshot delays the next one by another `SAVE_EVERY_NS`."""
 MAX_WAITING = 200
 """Batches kept for a process that is busy. It reads older ones from the log."""
@@ -144,6 +144,7 @@ class BookStrategy:
         return True
 
     def _new_to_runner(self, records: Sequence[Event]) -> list[Event]:
+        """Return the journal records that the strategy has not received yet."""
         last_seq = self.runner.seq
         return [record for record in records if record.seq > last_seq]
 
@@ -185,7 +186,7 @@ class BookStrategy:
         strategy_log.save(saved, self.next_offset)
 
         # A large state is saved less often, which limits the bytes that a book writes in a day.
-        self.next_save_at += len(saved.state) // SAVED_BYTES_A_ROUND * SAVE_EVERY_NS
+        self.next_save_at += len(saved.state) // MAX_BYTES_PER_SAVE_INTERVAL * SAVE_EVERY_NS
 
 
 class StrategyGroup:
@@ -417,8 +418,8 @@ class IsolatedStrategy:
             # A user's code that hangs, or crashes twice at the same record, would do so at every attempt.
             is_repeated_crash = process.seq == self._last_crash_seq
             if process.code_digests and (error.has_hung or is_repeated_crash):
-                self._ban_reasons[process.code_digests] = str(error)
-            elif not is_repeated_crash:
+                self._ban_reasons[process.code_digests] = str(error)  # the next process refuses to load this code
+            elif not is_repeated_crash:  # the operator is warned only of the first crash at a record
                 self._warnings.append(self._restart_warning(error))
             self._last_crash_seq = process.seq
             raise
@@ -526,9 +527,10 @@ class Strategies:
                 isolated.enqueue(batch)
 
     def _isolate(self, book: Book) -> str:
-        """Move a book with a user's code to a process, and return why its code must not be loaded in this one.
+        """Move a book to a child process if it has a user's code.
 
-        A runner calls this before it loads a book's strategy. For a built-in rule, return "" and change nothing.
+        A runner in the worker's process calls this before it loads a book's strategy, and loads it only if the result
+        is "". That is the result for a built-in rule. For a book that was moved, it is the reason not to load it.
         """
         if not has_own_code(book):
             return ""

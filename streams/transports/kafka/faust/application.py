@@ -122,6 +122,7 @@ def seek_on_assignment(app: faust.App, topics: Collection[str], recover: Recover
     """
 
     async def recover_topics(assigned: set[TP], generation: int) -> Mapping[TP, int]:
+        """Call `recover` with only the assigned partitions of `topics`; the others are other agents'."""
         return await recover(_partitions_in(topics, assigned), generation)
 
     cast("FetchTransport", app.transport).recoveries.append(recover_topics)
@@ -151,10 +152,12 @@ class _Hooks:
         self._handler = handler
 
     async def on_assigned(self, app: faust.App, assigned: set[TP], **_: object) -> None:
+        """After a rebalance, give the handler the consumer to commit with, and the partitions of its topics."""
         self._handler.consumer = cast("FetchConsumer", app.consumer)
         self._handler.on_assigned(_partitions_in(self._handler.topics, assigned))
 
     async def commit(self, *_: object, **__: object) -> None:
+        """Commit the handler's offsets, whatever arguments Faust's signal passes."""
         await self._handler.commit()
 
     async def on_shutdown(self, app: faust.App, **_: object) -> None:
@@ -185,6 +188,7 @@ def save_on_shutdown(app: faust.App, *handlers: Handler) -> None:
 
 
 def _partitions_in(topics: Collection[str], partitions: set[TP]) -> set[TP]:
+    """Return the partitions that belong to one of these topics."""
     return {partition for partition in partitions if partition.topic in topics}
 
 
@@ -204,12 +208,14 @@ class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka ha
         self._extensions = extensions
 
     async def token(self) -> str:
+        """Return a valid OAuth token. Fetching a new one blocks, so that happens in a thread."""
         try:
             return (await asyncio.to_thread(self._tokens.current)).value
         except KafkaError as error:
             raise KafkaConnectionError(str(error)) from None  # which aiokafka retries
 
     def extensions(self) -> dict[str, str]:
+        """Return the SASL extensions: further fields that the broker wants along with the token."""
         return self._extensions
 
 

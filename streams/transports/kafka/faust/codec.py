@@ -28,6 +28,7 @@ class EventCodec(codecs.Codec):
     """
 
     def _loads(self, s: bytes) -> Event | None:
+        """Decode a record's value. Return None if it is invalid, because an exception would crash the agent."""
         try:
             return decode(s)
         except RefusedError as error:
@@ -35,4 +36,7 @@ class EventCodec(codecs.Codec):
             return None
 
     def _dumps(self, s: object) -> bytes:
-        return encode(decode(encode(s) if isinstance(s, Event) else codecs.dumps("json", s)))
+        """Encode an event, or a `faust.Record` or dict with an event's fields. Raises RefusedError if it is invalid."""
+        unchecked_json = encode(s) if isinstance(s, Event) else codecs.dumps("json", s)
+        event = decode(unchecked_json)  # decoding is what validates
+        return encode(event)

@@ -47,14 +47,18 @@ class _Batches:
         return len(self._data)
 
     def has_next(self) -> bool:
-        return self._position + _LENGTH.size <= len(self._data) and self._batch_end() <= len(self._data)
+        """Return whether another complete batch follows. A fetch may end in the middle of one."""
+        has_length_field = self._position + _LENGTH.size <= len(self._data)
+        return has_length_field and self._batch_end() <= len(self._data)
 
     def next_batch(self) -> _Batch:
+        """Return the next batch of records in the fetched bytes, and move past it."""
         start = self._position
         self._position = self._batch_end()
         return _Batch(self._data[start : self._position])
 
     def _batch_end(self) -> int:
+        """Return where the next batch ends in the fetched bytes, according to the length field at its start."""
         length: int = _LENGTH.unpack_from(self._data, self._position)[0]
         return self._position + _LENGTH.size + length
 
@@ -99,6 +103,7 @@ class _Cursor:
         self.position = 0
 
     def read_varint(self) -> int:
+        """Read an integer in Kafka's variable-length encoding, and move past it."""
         number: int
         number, self.position = decode_varint(self._data, self.position)
         return number

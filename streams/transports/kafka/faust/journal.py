@@ -45,7 +45,10 @@ class JournalHandler[Role: JournalRole](Handler):
         self._offsets_to_commit = {}
 
     def frames_in(self, fetch: Fetch) -> Iterator[JournalFrame]:
-        """Yield a fetch's records, until the application stops. The next worker finds the rest by the books' `seq`."""
+        """Yield a fetch's records, except the fillers with which a restored topic keeps its offsets.
+
+        Nothing is yielded once the application stops. The next worker finds the rest by the books' `seq`.
+        """
         for record in fetch.records:
             if not (self._is_stopping or is_filler(record.key, record.value)):
                 yield JournalFrame(record.partition, record.offset, record.value or b"", record.headers)
@@ -65,7 +68,8 @@ class JournalHandler[Role: JournalRole](Handler):
         offsets = self._offsets_to_commit
         self._offsets_to_commit = {}
         if offsets and self.consumer:
-            await self.consumer.commit_offsets(offsets, "")
+            no_metadata = ""
+            await self.consumer.commit_offsets(offsets, no_metadata)
 
     def interrupt(self) -> None:
         self._is_stopping = True

@@ -160,7 +160,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
             instrument.booked_at_by_event_id[event.id] = event.occurred_at
             instrument.funding_booked_until = max(instrument.funding_booked_until, event.occurred_at)
             booking.book_payment(state, cash=event.amount, loss=event.amount)
-        case DifferenceFound(about="trades", halts=False):
+        case DifferenceFound(about="trades", halts=False):  # a warning that some trades may not have been read
             instrument.may_lack_trades = True
         case AccountReconciled():
             booking.apply_agreement(state, instrument, event)
@@ -187,10 +187,13 @@ def _remove_order(instrument: TradedInstrument, order_id: str, now: int) -> None
         # A stop is remembered, because a placement of it that the log lacks may still turn up at the venue.
         if order.role == "stop":
             instrument.ended_stops[order_id] = order
+
+            # Where duplicate stops are harmless, an earlier executor may still be sending this one without the log. So
+            # the search for it at the venue pauses, and runs once more when no such request can still be under way.
             if order.lot_id in instrument.inherited_lot_ids and instrument.market.has_harmless_stops:
-                # An earlier executor may still be sending it, so the venue is searched once more after that time.
                 instrument.final_search_at_by_stop[order] = now + SEND_WITHIN_NS
                 order.series_to_search = []
+
         if len(instrument.ended_stops) > MAX_REMEMBERED_ENDED:
             oldest_stop = instrument.ended_stops.pop(next(iter(instrument.ended_stops)))
             instrument.final_search_at_by_stop.pop(oldest_stop, None)
@@ -201,35 +204,9 @@ def _remove_order(instrument: TradedInstrument, order_id: str, now: int) -> None
 
 def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: PlacementStarted) -> None:
     """Start to track a new placement, and count an entry towards the day's limit and against the buying power."""
-    market = instrument.market
     order = instrument.orders.get(event.order) or instrument.ended_stops[event.order]
     attached_stop = instrument.orders.get(event.stop)
-
-    # If this placement is itself an attached stop, its parent is the entry that has carried it.
-    parent_id = ""
-    if market.attaches_stops:
-        placements = (*instrument.working_placements.values(), *reversed(instrument.ended_placements.values()))
-        parent_id = next((entry.params.id for entry in placements if entry.params.stop_id == event.id), "")
-
-    # The adapter is told that an order only reduces the position if the venue can enforce that, by a flag or by locking
-    # the position.
-    is_reduce_only = order.request.reduce_only and (market.has_reduce_only or market.locks_position)
-    params = Placement(
-        id=event.id,
-        instrument=event.key,
-        side=order.request.side,
-        order_type=event.order_type,
-        quantity=event.quantity,
-        limit_price=event.limit_price,
-        trigger_price=event.trigger_price,
-        time_in_force=event.time_in_force,
-        reduce_only=is_reduce_only,
-        stop_id=attached_stop.attached_stop_id(state.book) if attached_stop else "",
-        stop_price=event.stop_price,
-        parent=parent_id,
-        is_unlogged=order.matches_unlogged_id(event.id),
-        send_by=event.send_by,
-    )
+    params = _params_of(state.book, instrument, event, order, attached_stop)
     instrument.working_placements[event.id] = TrackedPlacement(
         params, order, event.partner, changed_at=event.observed_at, attached_stop=attached_stop
     )
@@ -240,7 +217,7 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
     order.placement_count += 1
     if order.role == "entry" and state.buying_power is not None:
         price = event.limit_price or instrument.last_price
-        state.buying_power -= event.quantity * price * market.multiplier
+        state.buying_power -= event.quantity * price * instrument.market.multiplier
 
     # A limit exit needs a new quote at its limit before another try, so that the stops return in between.
     if order.is_limit_exit:
@@ -250,6 +227,43 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
     # A stop or a take-profit is sent as a market order only after its price has been reached.
     if order.role in PROTECTIVE and event.order_type == "market":
         order.is_triggered = True
+
+
+def _params_of(
+    book: str,
+    instrument: TradedInstrument,
+    event: PlacementStarted,
+    order: RequestedOrder,
+    attached_stop: RequestedOrder | None,
+) -> Placement:
+    """Return what the venue's adapter is given for a new placement of `order`, which may carry an `attached_stop`."""
+    market = instrument.market
+
+    # If this placement is itself an attached stop, its parent is the entry that has carried it.
+    parent_id = ""
+    if market.attaches_stops:
+        placements = (*instrument.working_placements.values(), *reversed(instrument.ended_placements.values()))
+        parent_id = next((entry.params.id for entry in placements if entry.params.stop_id == event.id), "")
+
+    # The adapter is told that an order only reduces the position if the venue can enforce that, by a flag or by locking
+    # the position.
+    is_reduce_only = order.request.reduce_only and (market.has_reduce_only or market.locks_position)
+    return Placement(
+        id=event.id,
+        instrument=event.key,
+        side=order.request.side,
+        order_type=event.order_type,
+        quantity=event.quantity,
+        limit_price=event.limit_price,
+        trigger_price=event.trigger_price,
+        time_in_force=event.time_in_force,
+        reduce_only=is_reduce_only,
+        stop_id=attached_stop.attached_stop_id(book) if attached_stop else "",
+        stop_price=event.stop_price,
+        parent=parent_id,
+        is_unlogged=order.matches_unlogged_id(event.id),
+        send_by=event.send_by,
+    )
 
 
 def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> None:
@@ -320,28 +334,14 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
     instrument.booked_at_by_event_id[fill.id] = fill.occurred_at
     instrument.last_price = fill.price
     instrument.share_change_tolerance = ZERO  # the book has traded, so any unexplained change of shares may be a split
-
-    # Later reads of the venue's trades may start from this one, unless an earlier one may still be missing: a list was
-    # incomplete, or another placement has reported more fills than are booked.
-    others = (other for other in instrument.working_placements.values() if other.params.id != client_id)
-    if not (instrument.may_lack_trades or any(other.reported_filled > other.booked_quantity for other in others)):
-        instrument.trades_booked_until = max(instrument.trades_booked_until, fill.occurred_at)
+    _advance_trades_booked_until(instrument, client_id, fill.occurred_at)
 
     placement = instrument.find_placement(client_id)
     order = placement.order if placement else instrument.orders.get(fill.order)
     if placement:
         placement.booked_quantity += fill.quantity
     if order:
-        order.filled += fill.quantity
-        order.is_triggered |= order.role in PROTECTIVE
-        if order.role == "entry":
-            instrument.lots.setdefault(fill.order, VenueLot(fill.price))
-
-            # The broker's holdings may lag behind a fresh fill, and its stop must not wait for a count of the shares.
-            # `state.now` is 0 while a restart replays the log, and then no fill is fresh.
-            is_fresh = 0 < state.now < fill.occurred_at + RECONCILE_NS
-            if is_fresh and instrument.share_count_status == "due":
-                instrument.share_count_status = "agrees"
+        _add_fill_to_order(instrument, order, fill, state.now)
     elif client_id:  # a placement of the book's has filled, but the log lacks its order
         instrument.has_lost_orders = True
 
@@ -352,3 +352,28 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
     booking.book_payment(state, cash=ZERO if fill.fee_currency else fill.fee, loss=fill.fee)
     if not fill.leaves_quantity:
         _remove_order(instrument, fill.order, state.now)
+
+
+def _advance_trades_booked_until(instrument: TradedInstrument, client_id: str, filled_at: int) -> None:
+    """Let later reads of the venue's trades start from a fill of the placement `client_id`, if no earlier one is due.
+
+    One may still be due if a list of trades was incomplete, or another placement has reported more than is booked.
+    """
+    others = (other for other in instrument.working_placements.values() if other.params.id != client_id)
+    if not (instrument.may_lack_trades or any(other.reported_filled > other.booked_quantity for other in others)):
+        instrument.trades_booked_until = max(instrument.trades_booked_until, filled_at)
+
+
+def _add_fill_to_order(instrument: TradedInstrument, order: RequestedOrder, fill: OrderFilled, now: int) -> None:
+    """Count a fill towards its order. A stop or a take-profit is then triggered, and an entry has opened its lot."""
+    order.filled += fill.quantity
+    order.is_triggered |= order.role in PROTECTIVE
+    if order.role != "entry":
+        return
+    instrument.lots.setdefault(fill.order, VenueLot(fill.price))
+
+    # Orders normally wait until the broker's count of the shares rules out a split. But that count may lag behind a
+    # fresh fill, whose stop must not wait. `now` is 0 while a restart replays the log, and then no fill is fresh.
+    is_fresh = 0 < now < fill.occurred_at + RECONCILE_NS
+    if is_fresh and instrument.share_count_status == "due":
+        instrument.share_count_status = "agrees"

@@ -188,7 +188,10 @@ class TradedInstrument(Struct):
         self.next_trades_read_at = 0
 
     def require_share_count(self) -> None:
-        """Require a fresh share count from the broker before any order acts on the position."""
+        """Require a fresh share count from the broker, to rule out a split, before any order acts on the position.
+
+        A count that is known to differ keeps that status, which already holds up orders.
+        """
         if self.share_count_status == "agrees":
             self.share_count_status = "due"
 
@@ -329,7 +332,7 @@ class TradedInstrument(Struct):
     @property
     def may_repeat_stop(self) -> bool:
         """Whether a duplicate stop would be harmless, because it could close only its own entry's position."""
-        if len(self.lots) != 1:
+        if len(self.lots) != 1:  # with several lots, a duplicate could close another entry's
             return False
         return self.is_capped_by_reduce_only if self.market.has_reduce_only else self.can_stops_only_close_book
 

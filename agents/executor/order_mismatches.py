@@ -119,6 +119,7 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     if state.is_stopping or not can_close_safely:
         return
 
+    # A kill closes only the positions whose stops or take-profits were requested before it.
     protective_orders = active_protective_orders(instrument)
     is_killed = any(protective.order.request.observed_at <= state.killed_at for protective in protective_orders)
     is_market_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
@@ -131,18 +132,22 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
         for report in reports
     )
     if is_killed and is_market_open and are_all_replaceable:
-        # Stops are canceled last. The log has no placement for the order, so one is made up from the venue's report.
-        report = min(reports, key=lambda report: bool(report.trigger_price))
-        params = Placement(
-            id=report.id,
-            instrument=report.instrument,
-            side=report.side,
-            order_type="stop" if report.trigger_price else "limit",
-            quantity=report.quantity,
-            trigger_price=report.trigger_price,
-            send_by=state.now,
-        )
-        yield Cancel(params, report.venue_order)
+        report = min(reports, key=lambda report: bool(report.trigger_price))  # stops are canceled last
+        yield _cancel_of_reported_order(report, state.now)
+
+
+def _cancel_of_reported_order(report: OrderReport, now: int) -> Cancel:
+    """Return the cancel of an order that is missing from the log, and so is known only from the venue's report."""
+    params = Placement(
+        id=report.id,
+        instrument=report.instrument,
+        side=report.side,
+        order_type="stop" if report.trigger_price else "limit",
+        quantity=report.quantity,
+        trigger_price=report.trigger_price,
+        send_by=now,
+    )
+    return Cancel(params, report.venue_order)
 
 
 def record_cancel_for_kill(state: ExecutorState, cancel: Cancel) -> None:
@@ -165,7 +170,11 @@ def record_cancel_for_kill(state: ExecutorState, cancel: Cancel) -> None:
 
 
 def _answer_due_since(placement: TrackedPlacement) -> int:
-    """Return since when the venue owes an answer. A cancel that has just missed the cut-off waits for the auction."""
+    """Return the time from which the venue should have confirmed a placement, or its cancel.
+
+    Shortly before an opening or closing auction, the venue takes no more cancels for it. So the answer to the cancel of
+    an auction order is due only from the auction on.
+    """
     awaits_auction = placement.is_in_auction and placement.status == "canceling"
     return max(placement.changed_at, placement.order.request.auction_at if awaits_auction else 0)
 

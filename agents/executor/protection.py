@@ -67,19 +67,26 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
     if state.now < state.killed_at + POLL_NS or has_exit:
         return
 
-    # After that, each position is closed by triggering its stop, or else its take-profit. One with neither stays open,
-    # since no approved order could close it.
-    stops_first = sorted(active_protective_orders(instrument), key=lambda protective: protective.order.role != "stop")
-    for order, _, _ in stops_first:
-        is_lot_closing = any(other.is_triggered and other.lot_id == order.lot_id for other in orders)
-        if order.request.observed_at <= state.killed_at and not is_lot_closing:
-            instrument.mark_triggered(order)
+    _close_positions_for_kill(instrument, state.killed_at)
 
     # Stops and take-profits are canceled only once the instrument is known to be flat, with no order at the venue.
     has_exposure = instrument.position != ZERO or instrument.working_placements or instrument.orders_missing_from_log
     was_ever_reconciled = instrument.first_agreed_at != 0
     if was_ever_reconciled and instrument.is_up_to_date and not has_exposure:
         _cancel_leftovers_of_kill(instrument, state.killed_at)
+
+
+def _close_positions_for_kill(instrument: TradedInstrument, killed_at: int) -> None:
+    """Close each lot from before a kill at the market, by triggering its stop, or else its take-profit.
+
+    A lot with neither stays open, since no approved order could close it.
+    """
+    orders = instrument.orders.values()
+    stops_first = sorted(active_protective_orders(instrument), key=lambda protective: protective.order.role != "stop")
+    for order, _, _ in stops_first:
+        is_lot_closing = any(other.is_triggered and other.lot_id == order.lot_id for other in orders)
+        if order.request.observed_at <= killed_at and not is_lot_closing:
+            instrument.mark_triggered(order)
 
 
 def _cancel_leftovers_of_kill(instrument: TradedInstrument, killed_at: int) -> None:
@@ -262,8 +269,17 @@ def _update_unsent_exit(state: ExecutorState, instrument: TradedInstrument, orde
             log.accept_order(state, order)
         return
 
-    # The exit can trade nothing more, and ends. If the whole position is dust (too small to trade), that is written off
-    # first, provided that this exit has reduced it or is meant to close it.
+    _end_untradable_exit(state, instrument, order, closable)
+
+
+def _end_untradable_exit(
+    state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, closable: Decimal
+) -> None:
+    """End an exit whose rest is too small to trade. `closable` is what is left of the position.
+
+    If all of that is dust (too small to trade), it is written off first, provided that this exit has reduced it or is
+    meant to close it. The exit stays until that write-off is possible.
+    """
     is_market_or_partly_filled = order.is_market_exit or order.filled != ZERO
     closes_all = order.remaining >= closable and not instrument.working_placements
     if is_dust(instrument, closable) and (is_market_or_partly_filled or closes_all):
@@ -274,6 +290,7 @@ def _update_unsent_exit(state: ExecutorState, instrument: TradedInstrument, orde
         if any(placement.order.role != "entry" for placement in instrument.working_placements.values()):
             return  # another closing order may still trade
         _write_off_dust(state, instrument, order, closable)
+
     reason = "the rest is too small to trade" if closable > ZERO else "nothing is left to close"
     log.end_order(state, order, OrderCanceled, reason)
 

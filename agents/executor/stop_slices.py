@@ -173,7 +173,10 @@ def _repeat_lost_stop_at(lost: list[TrackedPlacement]) -> int:
 
 
 def _repair_calls(instrument: TradedInstrument, stop: ProtectiveOrder, now: int) -> Iterator[VenueCall]:
-    """Send a stop again that may be lost. Cancel one that was attached to its entry for another fill price."""
+    """Yield the calls that resend a stop's placements which may be lost, and cancel those at the wrong price.
+
+    A stop that was attached to its entry got its trigger before the fill price was known, so that trigger may be wrong.
+    """
     for placement in instrument.placements_of(stop.order):
         was_attached = bool(placement.params.parent)
         if placement.is_possibly_lost_stop:

@@ -76,8 +76,8 @@ def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Seq
             del working[params.id]
 
     for instrument in copy.instruments.values():
-        instrument.has_outside_activity = False
-        instrument.final_search_at_by_stop = {}
+        instrument.has_outside_activity = False  # only what others do from now on makes the copy leave stops alone
+        instrument.final_search_at_by_stop = {}  # a search for stops that have ended would hold up the new ones
     start_search(copy, sent)
     return copy
 
@@ -89,8 +89,9 @@ def _orders_in(commands: Sequence[Command]) -> list[Placement]:
 
 def series_of_this_executor(instrument: TradedInstrument, stop: RequestedOrder, started_at: int) -> str:
     """Return this executor's prefix for the client ids of a stop that it places while the log cannot be written."""
-    has_placed_entry = bool(stop.request.protects) and stop.lot_id not in instrument.inherited_lot_ids
-    if has_placed_entry:  # any later executor can derive this prefix from the stop alone
+    # The executor that placed the stop's entry uses a prefix that any later one can derive from the stop alone.
+    has_entry = bool(stop.request.protects)
+    if has_entry and stop.lot_id not in instrument.inherited_lot_ids:
         return stop.unlogged_series()
 
     # A successor cannot tell which of those ids were used, so it derives a new prefix from its start time.
@@ -226,15 +227,16 @@ def start_search(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
 
 
 def advance_final_searches(instrument: TradedInstrument, now: int) -> None:
-    """Start the last search for unlogged copies of each ended stop when that is due, and drop the finished searches.
+    """Start the last search at the venue for each ended stop when that is due, and drop the finished searches.
 
-    A stop from an earlier executor may appear late, and would then close the next position.
+    An earlier executor may have sent such a stop during an outage of the log. If it arrives late, it would close the
+    next position. The search goes through each prefix of client ids (*series*) that the stop is known to have.
     """
     for stop, search_at in list(instrument.final_search_at_by_stop.items()):
         has_started = search_at == NEVER
         if search_at <= now:
-            instrument.final_search_at_by_stop[stop] = NEVER
-            instrument.next_orders_read_at = 0
+            instrument.final_search_at_by_stop[stop] = NEVER  # marks the search as started
+            instrument.next_orders_read_at = 0  # the open orders are read at once, as they show how far to search
             stop.series_to_search = list(dict.fromkeys((stop.unlogged_series(), *stop.used_ids_by_series)))
         elif has_started and not stop.series_to_search:
             del instrument.final_search_at_by_stop[stop]
@@ -339,7 +341,8 @@ def _advance_search(
         if is_log_down and not was_sent_by_us:
             # Another executor's stop must stay until it is really logged, because venues forget canceled orders.
             placement.next_cancel_at = NEVER
-        if report is None and is_id_used:
+        was_forgotten_by_venue = report is None and is_id_used
+        if was_forgotten_by_venue:
             log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
         _recheck_after_adoption(instrument, params.id, state.now)
         return

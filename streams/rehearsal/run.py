@@ -45,8 +45,8 @@ def rehearse(
     Raises ArchiveError if the archive is unusable, KafkaError if a service fails or does not respond.
     """
     strategy = _rehearsal_strategy(book, settings)
-    replayed = settings.replayed()
-    with new_run(settings.out, book, replayed, stopping.is_set) as out, ExitStack() as stack:
+    input_description = settings.replayed()
+    with new_run(settings.out, book, input_description, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
 
         # A replay reads fundamentals beside its journal, so a rehearsal could not give the same result.
@@ -63,7 +63,7 @@ def rehearse(
 
         sequencer = RehearsalSequencer(rehearsal_kafka, strategy, source, on_progress=report_progress)
         if settings.speed is not None:
-            sequencer.pacer = WallPacer(settings.speed, lambda: None)
+            sequencer.pacer = WallPacer(settings.speed, on_wait=lambda: None)
         services: dict[str, WorkerService] = {
             "executor": RehearsalExecutor(rehearsal_kafka, partition_of(book.name), book),
             "gateway": KafkaGateway(rehearsal_kafka, [book], rehearsal=recorded_verdicts),
@@ -74,7 +74,7 @@ def rehearse(
 
         # The run's folder gets the log, and the settings and software versions that produced it.
         exported = export(KafkaLog(rehearsal_kafka), book.name, out, book=book, market_data=False)
-        replayed.write(out)
+        input_description.write(out)
         this_provenance().write(out)
         return exported
 

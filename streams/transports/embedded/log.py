@@ -128,9 +128,13 @@ class EmbeddedLog(EventLog):
         return (self._events_in(rows, book) for rows in self.store.newest(topic))
 
     def newest_in_streams(self, streams: Sequence[Stream]) -> Iterator[Event]:
-        for stream in streams:
-            rows = self._rows_newest_first(stream_of(*stream) or "", by_stream=True)
-            yield from map(self.store.event, islice(rows, min(PAGE_ROWS, 1 + MAX_RECENT_EVENTS // len(streams))))
+        """Yield recent market data and texts of these streams (event type and key), each one's newest event first."""
+        for event_type, key in streams:
+            # The streams share `MAX_RECENT_EVENTS` equally, and SQLite is only sure to have the newest page of each.
+            max_events = min(PAGE_ROWS, 1 + MAX_RECENT_EVENTS // len(streams))
+            stream_name = stream_of(event_type, key) or ""  # None for a type that is not indexed by stream
+            rows = self._rows_newest_first(stream_name, by_stream=True)
+            yield from map(self.store.event, islice(rows, max_events))
 
     def journal(self, book: str, runner: BookRunner | None = None) -> Iterator[list[Event]]:
         """Yield the book's journal in batches. With `runner`, restore it from the newest snapshot, and begin there."""
@@ -158,7 +162,9 @@ class EmbeddedLog(EventLog):
                     yield event
 
     def tail(self, topic: str, book: str = "", since: int = 0) -> EmbeddedTail:
-        return EmbeddedTail(self.store, {topic: self.store.position_before(topic, since) if since else 0})
+        """Return a reader of a topic's events that were written at or after the time `since`; of all, if that is 0."""
+        start_position = self.store.position_before(topic, since) if since else 0
+        return EmbeddedTail(self.store, {topic: start_position})
 
     def watcher(self, newest: Mapping[str, int] | None = None) -> EmbeddedWatcher:
         return EmbeddedWatcher(self.store, newest)
@@ -171,11 +177,13 @@ class EmbeddedLog(EventLog):
         return EmbeddedFollower(self.store, history_s)
 
     def verdicts(self, book: str) -> Iterator[Event]:
+        """Yield the models' answers in the book's journal. An index finds them, so that no prices have to be read."""
         return chain.from_iterable(self._events_in(rows, book) for rows in self.store.newest(VERDICTS, by_stream=True))
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
-        answers = list(self.events(FILLS, book))  # read first, so that each one's order is read too
-        return [*self.events(ORDERS, book), *answers], []
+        """Return the book's orders followed by the executor's events, and the inconsistencies: this log seeks none."""
+        executor_events = list(self.events(FILLS, book))  # read first, so that each one's order is read too
+        return [*self.events(ORDERS, book), *executor_events], []
 
     def _rows_newest_first(self, name: str, *, by_stream: bool = False) -> Iterator[StoredEvent]:
         """Iterate over the rows of a topic or a stream, newest first."""
@@ -348,7 +356,8 @@ class EmbeddedFollower(TimelineFollower):
         window_start = store.position_before(JOURNAL, since, min_rows=MIN_WINDOW, max_rows=MAX_WINDOW)
         if window_start > 0:
             self._skip_journal_through(window_start)
-        before_newest_record = max(window_start, store.position_before(JOURNAL, 0, max_rows=1))
+        second_newest_record = store.position_before(JOURNAL, since=0, max_rows=1)  # only one row follows it
+        before_newest_record = max(window_start, second_newest_record)
         self._load_other_topics(window_start)
 
         # The window is read in large blocks, which is faster.
@@ -376,7 +385,7 @@ class EmbeddedFollower(TimelineFollower):
     def _load_other_topics(self, window_start: int) -> None:
         """Read the timeline's topics other than the journal, whose recent window begins at the row `window_start`."""
         # All decisions are read, but only the newest dead letters, and only the questions within the window.
-        dead_letters_start = self._store.position_before(DEAD_LETTERS, 0, max_rows=MAX_NOTICES)
+        dead_letters_start = self._store.position_before(DEAD_LETTERS, since=0, max_rows=MAX_NOTICES)
         self._cursor.after = {topic: 0 for topic in READ if topic != JOURNAL}
         self._cursor.after |= {DEAD_LETTERS: dead_letters_start, REQUESTS: window_start}
 
@@ -399,6 +408,8 @@ class EmbeddedFollower(TimelineFollower):
             self._add_pending_events_to_timeline()
             self._pending_events[book] += (event for event in events if event.seq > last_complete_seq)
 
+            # `forget_before` moves the events to disk, and also moves the timeline's start. That must remain the first
+            # journal record that will be loaded.
             if timeline := self.timelines.get(book):
                 timeline.forget_before(last_complete_seq)
                 timeline.first_seq = self._last_skipped_seq[book] + 1
@@ -461,10 +472,13 @@ class SavedFollower(EmbeddedFollower):
             for rows in self._cursor.catch_up():
                 self.apply(rows)
         else:
-            self._cache.delete()  # it refers to the files of events, which are now written anew
+            # Old orders and decisions are kept in files (`Shelf`). Those are now written anew, so the cached timeline,
+            # which refers to them, must go.
+            self._cache.delete()
             self.orders[self._store.folder.name] = OrderTopic(Shelf(self._store.folder / CACHE / "orders.sqlite"))
             super()._load()
-        self._save_at = 0
+        self._save_at = 0  # the timeline is complete now, so it is cached with the next new row
 
     def _new_shelf(self) -> Shelf:
+        """Return the file for a new timeline's old decisions. It lies beside the cache, so it survives a restart."""
         return Shelf(self._store.folder / CACHE / "decisions.sqlite")

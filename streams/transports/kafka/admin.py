@@ -52,7 +52,10 @@ def create_topics(kafka: Kafka) -> list[str]:
         for name, answer in answers.items():
             if _confirm_topic_change(kafka, cluster, "create", name, answer):
                 created.append(name)
-        cluster.await_change("topics", lambda: all(map(cluster.partition_counts().get, answers)))
+
+        # A new topic takes a moment to appear, with its partitions, in the brokers' metadata.
+        requested_names = list(answers)
+        cluster.await_change("topics", lambda: all(map(cluster.partition_counts().get, requested_names)))
 
         # Another worker may have created some of them meanwhile.
         partition_counts = cluster.partition_counts()
@@ -185,7 +188,8 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
 def _require_enough_partitions(kafka: Kafka, partition_counts: Mapping[str, int]) -> None:
     """Raise KafkaError if an existing topic lacks partitions to which books or keys are assigned.
 
-    `partition_counts` has the existing topics by their names on the cluster. A spread topic works with any number.
+    `partition_counts` has the existing topics by their names on the cluster. A topic whose records are spread over
+    however many partitions it has, such as one of market data, works with any number.
     """
     needed_counts = {kafka.name(topic.name): topic.partitions for topic in TOPICS if not topic.is_spread}
     shortfalls = [

@@ -222,9 +222,11 @@ def disagreement(file_book: Book, venue_name: str, registry: Registry) -> str:
         return f"no book {file_book.name} is running; start it with `quorum live` or `quorum books apply`"
     if not running_book.accounts:
         return f"the running book {file_book.name} trades on paper; give the book with the account a new name"
-    if _execution_settings(running_book, venue_name) != _execution_settings(
-        with_venue_calendars(file_book, running_book), venue_name
-    ):
+
+    # A book gets default calendars when it goes live, such as the NYSE's for US stocks. Those are no difference.
+    running_settings = _execution_settings(running_book, venue_name)
+    file_settings = _execution_settings(with_venue_calendars(file_book, running_book), venue_name)
+    if running_settings != file_settings:
         return (
             f"the file and the running book {file_book.name} differ in the account or instruments at {venue_name}; see"
             " `quorum books apply --dry-run`, apply the file, and start the executor with it"

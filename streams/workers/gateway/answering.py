@@ -84,7 +84,7 @@ class Answering:
         self._unpublished_verdicts: list[Verdict] = []
         self._deferred_requests: list[VerdictRequested] = []
         """Requests that wait for their book's account to open, or for the answer to an identical question."""
-        self._key_by_request: dict[str, CacheKey] = {}
+        self._key_by_running_request: dict[str, CacheKey] = {}
         """The cache keys of the outside calls under way."""
         self._request_by_key: dict[CacheKey, str] = {}
         self._alerted_circuits: set[Circuit] = set()
@@ -168,9 +168,12 @@ class Answering:
             self._release_key(request_id)
 
     def drain(self) -> None:
-        """Wait up to `DRAIN_S` for calls under way: their answers are already paid for."""
+        """Wait up to `DRAIN_S` for outside calls under way, and publish their answers, which are already paid for.
+
+        Only calls whose answers can be cached are waited for.
+        """
         deadline_s = time.monotonic() + DRAIN_S
-        while self._key_by_request and time.monotonic() < deadline_s:
+        while self._key_by_running_request and time.monotonic() < deadline_s:
             self._publish_verdicts(self._calls.answers())
             time.sleep(BUSY_WAIT_S)
 
@@ -191,7 +194,7 @@ class Answering:
             self._deferred_requests.append(request)
             return
 
-        key = self._key_by_request.get(request.id) or self._cache.key(request)
+        key = self._key_by_running_request.get(request.id) or self._cache.key(request)
         if key is None:  # its answer cannot be cached
             self._calls.ask(request)
             return
@@ -206,7 +209,7 @@ class Answering:
         # Of several identical questions only the first is paid for. The others wait for its answer to be cached.
         first_request_id = self._request_by_key.setdefault(key, request.id)
         if first_request_id == request.id:
-            self._key_by_request[request.id] = key
+            self._key_by_running_request[request.id] = key
             self._calls.ask(request)
         else:
             self._deferred_requests.append(request)
@@ -255,7 +258,7 @@ class Answering:
 
     def _release_key(self, request_id: str) -> CacheKey | None:
         """Stop holding back questions identical to an ended request. Return the request's cache key, if any."""
-        key = self._key_by_request.pop(request_id, None)
+        key = self._key_by_running_request.pop(request_id, None)
         if key is not None:
             del self._request_by_key[key]
         return key

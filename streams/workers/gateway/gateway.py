@@ -69,8 +69,12 @@ class OffsetTracker:
                 del self._unfinished[partition][offset]
 
     def positions(self) -> dict[int, int]:
-        """Return the first unfinished offset of each partition."""
-        return {partition: next(iter(self._unfinished[partition]), end) for partition, end in self._next_offset.items()}
+        """Return the offset to commit in each partition: its oldest unfinished record's, or else the next to read."""
+        # Records are added in order, so the first key is the lowest offset.
+        return {
+            partition: next(iter(self._unfinished[partition]), next_offset)
+            for partition, next_offset in self._next_offset.items()
+        }
 
     def drop(self, partition: int) -> None:
         """Forget a partition that has moved to another gateway."""
@@ -151,7 +155,7 @@ class KafkaGateway(WorkerService):
                 while True:
                     yield 0
                     self._poll_and_answer()
-            self._answering.drain()
+            self._answering.drain()  # a normal shutdown leaves the loop and gets here; an error does not
         finally:
             self._answering.close()
             self._call_logs.end()

@@ -93,7 +93,8 @@ def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None
     else:
         is_ready = _are_old_orders_finished(state, instrument)
         if is_ready and action.action == "split":
-            # The venue has made the split once its bid is nearer to the new price than to the old one, or has moved.
+            # The venue has made the split once its bid is nearer to the new price than to the old one. A bid that has
+            # moved counts too, because it cannot be the last quote of the old shares, left standing.
             bid = _bid_after_split(instrument, action, state.now)
             instrument.first_bid_after_split = instrument.first_bid_after_split or bid
             has_bid_moved = bid != instrument.first_bid_after_split
@@ -102,19 +103,35 @@ def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None
     # There is nothing to wait for if the venue has delisted the instrument, or the book has no position and no orders.
     is_in_use = instrument.is_listed and (instrument.position != ZERO or instrument.orders)
     if is_ready or not is_in_use:
-        _log_action(state, instrument, pending)
+        _apply_action(state, instrument, pending)
 
 
-def _log_action(state: ExecutorState, instrument: TradedInstrument, pending: PendingAction) -> None:
-    """End the orders that a split or a delisting makes void, restate the position, and start a new reconciliation."""
+def _apply_action(state: ExecutorState, instrument: TradedInstrument, pending: PendingAction) -> None:
+    """Apply a split or a delisting: end the orders that it voids, restate the holdings, and reconcile again."""
     action = pending.action
-    is_split = action.action == "split"
-    if instrument.position != action.held:  # the desk has applied it to another position
+    position_at_desk = action.held
+    if instrument.position != position_at_desk:
         text = (
             f"the book applied a {action.action} to {action.held}, but the position is now {plain(instrument.position)}"
         )
         advice = f"Close it at the venue, and take it out of the book with {WRITE_OFF_COMMAND}."
         log.report_mismatch(state, VenueMismatch("position", action.key, text, advice))
+
+    _end_voided_orders(state, instrument, pending)
+    _restate_holdings(state, instrument, action)
+
+    # What the venue has said so far is out of date, so a new reconciliation starts at once.
+    instrument.first_bid_after_split = None
+    instrument.is_closable_confirmed = False
+    state.reconcile_reads = []
+    state.next_reconcile_at = 0
+    instrument.mark_position_stale()
+
+
+def _end_voided_orders(state: ExecutorState, instrument: TradedInstrument, pending: PendingAction) -> None:
+    """End the orders that a split or a delisting makes void, and the placements that only wait for their trades."""
+    action = pending.action
+    is_split = action.action == "split"
 
     # A delisting ends all orders. A split ends only the earlier entries of which less than a lot size is left.
     for order in list(instrument.orders.values()):
@@ -127,10 +144,16 @@ def _log_action(state: ExecutorState, instrument: TradedInstrument, pending: Pen
         if placement.status == "ending":
             log.advance_placement(state, placement, "trades_add_up")
 
-    # A split changes the owner's shares too, and a delisting leaves the book's to the owner. Applying this event also
-    # restates the book's position and orders.
-    owner_holding = instrument.owner_holding
-    owner_change = in_new_shares(owner_holding, action) - owner_holding if is_split else action.held
+
+def _restate_holdings(state: ExecutorState, instrument: TradedInstrument, action: CorporateActionApplied) -> None:
+    """Log how a split or a delisting changes the holding of the account's owner.
+
+    Applying that event also restates the book's position and orders.
+    """
+    if action.action == "split":
+        owner_change = in_new_shares(instrument.owner_holding, action) - instrument.owner_holding
+    else:
+        owner_change = action.held  # a delisting leaves the book's position to the owner
     log.write_event(
         state,
         OtherHoldingChanged,
@@ -140,13 +163,6 @@ def _log_action(state: ExecutorState, instrument: TradedInstrument, pending: Pen
         quantity=plain(owner_change),
         reason="action",
     )
-
-    # What the venue has said so far is out of date, so a new reconciliation starts at once.
-    instrument.first_bid_after_split = None
-    instrument.is_closable_confirmed = False
-    state.reconcile_reads = []
-    state.next_reconcile_at = 0
-    instrument.mark_position_stale()
 
 
 def _bid_after_split(instrument: TradedInstrument, split: CorporateActionApplied, now: int) -> Decimal | None:

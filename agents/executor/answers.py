@@ -44,12 +44,8 @@ def on_answer(state: ExecutorState, answer: VenueAnswer) -> None:
     if isinstance(result, VenueFailure):
         if result.unreadable:
             _on_unreadable(state, command, result)
-
-        # The venue may have suspended or dropped the market, so its list of markets is read again, at most once a
-        # minute. That download takes seconds, so it starts only after a short delay, in which a stop can be sent.
-        if isinstance(command, Place | ReadQuote):
-            earliest_recheck_at = state.now + FAST_POLL_NS
-            state.recheck_markets(after_ns=max(RECONCILE_NS, earliest_recheck_at - state.markets_read_at))
+        if isinstance(command, Place | ReadQuote):  # the venue may have suspended or dropped the market
+            _recheck_markets_soon(state)
         if is_reconcile_read:
             reconcile.on_read_failed(state)
         return
@@ -61,6 +57,15 @@ def on_answer(state: ExecutorState, answer: VenueAnswer) -> None:
     # Any answer may reveal whose a waiting trade is, so booking is tried again in every instrument.
     for instrument in state.instruments.values():
         trades.book_trades(state, instrument)
+
+
+def _recheck_markets_soon(state: ExecutorState) -> None:
+    """Schedule a new read of the venue's list of markets, at least `RECONCILE_NS` after the last one.
+
+    That download takes seconds, so it starts only after a short delay, in which a stop can be sent.
+    """
+    recheck_at = max(state.markets_read_at + RECONCILE_NS, state.now + FAST_POLL_NS)
+    state.recheck_markets(after_ns=recheck_at - state.markets_read_at)
 
 
 def _on_unreadable(state: ExecutorState, command: Command, failure: VenueFailure) -> None:

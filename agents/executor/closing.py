@@ -115,6 +115,7 @@ def _wanted_stops(
     if is_stop_irreplaceable(instrument) or awaits_lost_stop or not instrument.is_safe_to_close:
         return stops
 
+    # A stop leaves for the closing order, or if it has triggered for less than the venue's minimum quantity.
     wanted = []
     for stop in stops:
         is_too_small_to_close = stop.order.is_triggered and tradable_quantity(instrument, stop.quantity) == ZERO
@@ -125,6 +126,7 @@ def _wanted_stops(
 
 def _may_stop_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted_stops: list[ProtectiveOrder]) -> bool:
     """Return whether a stop may stay at the venue, as it does if it is wanted or stands in for its replacement."""
+    # The venue's report that the position is gone may be wrong, so stops that can do no harm stay.
     if keeps_stops_without_position(instrument):
         return True
 
@@ -222,7 +224,9 @@ def _resting_limit_calls(
         free_quantity = max(unreserved_quantity(instrument, order.request.side), ZERO)
         quantity = tradable_quantity(instrument, min(order.remaining, free_quantity), limit_price)
         if quantity > ZERO:
-            yield VenueCall(Priority.ENTER, [PlannedOrder(order, "limit", quantity, limit_price)], order.arrival_number)
+            # As a time, an arrival number is long past. So all these calls are due, and the oldest order goes first.
+            planned = PlannedOrder(order, "limit", quantity, limit_price)
+            yield VenueCall(Priority.ENTER, [planned], due_at=order.arrival_number)
 
 
 def _next_close(

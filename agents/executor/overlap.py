@@ -54,8 +54,13 @@ def may_overlap_stops(instrument: TradedInstrument, order: RequestedOrder) -> bo
 
 def reserves_position(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:
     """Return whether a closing placement takes up its quantity of the position, so that no other may close that."""
-    is_ordinary_stop = placement.order.role == "stop" and not placement.is_possibly_lost_close
-    return is_ordinary_stop or not may_overlap_stops(instrument, placement.order)
+    # A triggered stop may have two placements: a market order that seems lost, and a stop order that rests beside it.
+    # Only the lost one is exempt.
+    if placement.order.role == "stop" and not placement.is_possibly_lost_close:
+        return True
+
+    # An order that may overlap the stops reserves nothing, because the venue would not let both trade.
+    return not may_overlap_stops(instrument, placement.order)
 
 
 def closing_placements(instrument: TradedInstrument, side: Side) -> list[TrackedPlacement]:

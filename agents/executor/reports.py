@@ -271,6 +271,7 @@ def _apply_open_report(state: ExecutorState, placement: TrackedPlacement, report
         _report_inactive(state, placement.order)
 
     # A stop from an outage of the log may have been logged with a guessed quantity, and protect less than that.
+    # It is marked for canceling, so that a stop for the right quantity can take its place.
     is_smaller_than_logged = 0 < report.quantity < placement.params.quantity
     if is_smaller_than_logged and placement.order.matches_unlogged_id(report.id):
         log.advance_placement(state, placement, "cancel")
@@ -300,23 +301,21 @@ def _track_stop_changes(
     if report.status != "open" or not is_unfilled or sent.order_type != "stop":
         return
 
-    # A stop with another quantity or trigger than was sent is left to a reconciliation, which starts at once.
-    has_shrunk = 0 < report.quantity < placement.remaining
-    if placement.status == "open" and (is_stop_edited(instrument.market, sent, report) or has_shrunk):
-        placement.altered_report = report
-        if not was_altered:
-            state.next_reconcile_at = min(state.next_reconcile_at, state.now)
-
-    # Where stops can be amended, a change comes from our own amendment, or else from someone else.
-    if not (report.trigger_price and instrument.market.amends_stops):
-        return
-    if placement.status == "open":
-        instrument.has_outside_activity |= (report.quantity, report.trigger_price) != (
-            sent.quantity,
-            sent.trigger_price,
-        )
-    elif placement.status == "canceling":  # a stop has this status while it is being amended, too
+    is_amendable = bool(report.trigger_price) and instrument.market.amends_stops
+    if placement.status == "canceling" and is_amendable:  # a stop has this status while it is being amended, too
         _confirm_amendment(state, placement, report)
+    elif placement.status == "open":  # we have asked for no change, so any change is someone else's
+        # A stop with another quantity or trigger than was sent is left to a reconciliation, which starts at once.
+        has_shrunk = 0 < report.quantity < placement.remaining
+        if is_stop_edited(instrument.market, sent, report) or has_shrunk:
+            placement.altered_report = report
+            if not was_altered:
+                state.next_reconcile_at = min(state.next_reconcile_at, state.now)
+
+        # Where stops can be amended, even the smallest change shows that someone else is managing this one.
+        if is_amendable:
+            has_changed = report.quantity != sent.quantity or report.trigger_price != sent.trigger_price
+            instrument.has_outside_activity |= has_changed
 
 
 def _confirm_amendment(state: ExecutorState, placement: TrackedPlacement, report: OrderReport) -> None:
@@ -350,7 +349,9 @@ def is_stop_edited(market: Market, sent: Placement, report: OrderReport) -> bool
         drop = sent.trigger_price - report.trigger_price
         has_moved = abs(drop) > max(market.tick_size, sent.trigger_price * TRIGGER_ROUNDING)
         may_be_dividend = report.side == "sell" and 0 < drop <= sent.trigger_price * MAX_DIVIDEND
-    if market.kind != "margin":  # only stocks have corporate actions
+
+    is_stock_market = market.kind == "margin"
+    if not is_stock_market:  # it has no corporate actions
         return has_moved or report.quantity > sent.quantity
 
     # A split changes the quantity as well as the trigger, and a dividend lowers a sell stop a little.

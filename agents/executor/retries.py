@@ -62,13 +62,16 @@ def _retry_rejected_close(
     has_lost_stop = any(other.is_possibly_lost_stop for other in instrument.working_placements.values())
     may_be_reserved = rejection.kind == "funds" and (are_coins_newly_locked or has_lost_stop)
 
+    is_newly_past_trigger = rejection.kind == "would_trigger" and not order.is_triggered
+    can_send_market_order = state.log_outage_since == 0  # while the log is down, only stop orders are placed
+
     if instrument.market.status == "suspended" or instrument.blocking_owner_order:
         _delay_retry(placement, state.now + RECONCILE_NS)  # no fault of the order, so it counts as no failure
     elif instrument.orders_with_lost_close or may_be_reserved:
         _delay_retry(placement, state.now + FAST_POLL_NS)  # gives that other order time to show
     elif placement.oco_partner_id:
         order.failures += 1  # either half may be at fault: the stop is tried alone, at once
-    elif rejection.kind == "would_trigger" and not order.is_triggered and state.log_outage_since == 0:
+    elif is_newly_past_trigger and can_send_market_order:
         instrument.mark_triggered(order)  # the price is past the trigger already, so it closes at the market
     else:
         count_failure(state, placement)
@@ -85,22 +88,30 @@ def _on_busy_venue(state: ExecutorState, instrument: TradedInstrument, placement
     if order.undelivered_tries == MAX_FAILURES:  # check once whether the venue has suspended the market
         state.recheck_markets(POLL_NS)
 
-    if state.now < state.shared_rate_limit_until:  # reads meet a rate limit too
-        max_tries_without_stop = URGENT_TRIES
-        throttle_memory_ns = 2 * POLL_NS
-    else:
-        max_tries_without_stop = INSISTENT_TRIES
-        throttle_memory_ns = POLL_NS
+    are_reads_throttled = state.now < state.shared_rate_limit_until
+    max_tries_without_stop = URGENT_TRIES if are_reads_throttled else INSISTENT_TRIES
+    within_ns = 2 * POLL_NS if are_reads_throttled else POLL_NS
+    was_stop_throttled = _was_stop_throttled(state, instrument, order, within_ns)
 
-    is_stop_throttled = False
-    for stop in instrument.orders.values():
-        # If `order` is a triggered stop, the rejection of its market order is in the stop's count, and proves nothing.
-        ignored_rejections = 1 if stop is order else 0
-        if stop.role == "stop" and state.times_throttled(Place, stop.request.id) > ignored_rejections:
-            is_stop_throttled |= state.now < state.backoffs[Place, stop.request.id].until + throttle_memory_ns
-
-    if order.undelivered_tries > max_tries_without_stop or not is_stop_throttled:
+    if order.undelivered_tries > max_tries_without_stop or not was_stop_throttled:
         let_stop_return(instrument, placement, state.now + min(order.undelivered_tries * NS_PER_S, POLL_NS))
+
+
+def _was_stop_throttled(
+    state: ExecutorState, instrument: TradedInstrument, rejected_order: RequestedOrder, within_ns: int
+) -> bool:
+    """Return whether the last try to place one of an instrument's stops has met a rate limit or a busy venue.
+
+    That counts until `within_ns` after the end of the stop's backoff. `rejected_order` has just been throttled itself.
+    """
+    for stop in instrument.orders.values():
+        # If `rejected_order` is a triggered stop, its market order's rejection is in this count, and proves nothing.
+        ignored_rejections = 1 if stop is rejected_order else 0
+        if stop.role == "stop" and state.times_throttled(Place, stop.request.id) > ignored_rejections:
+            backoff = state.backoffs[Place, stop.request.id]
+            if state.now < backoff.until + within_ns:
+                return True
+    return False
 
 
 def _end_rejected_entry(state: ExecutorState, entry: RequestedOrder, rejection: Refusal) -> None:

@@ -48,11 +48,11 @@ def update_entries(state: ExecutorState, instrument: TradedInstrument) -> None:
 
 def _update_entry_not_at_venue(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> None:
     """End an entry without a working order at the venue if it may not be sent. Else watch a stop entry's trigger."""
-    # An entry that has reached the venue is not sent again, so its unfilled rest is canceled. Acceptance shows that it
-    # has, except for a stop entry, which the executor itself accepts while it waits for the trigger.
+    # An entry that has been at the venue is not sent again, so its unfilled quantity is canceled. For a stop entry,
+    # `is_accepted` proves nothing, because the executor itself accepts it while it waits for the trigger.
     was_at_venue = entry.has_reached_venue if entry.request.is_stop_entry else entry.is_accepted
     if was_at_venue:
-        # If the venue gave no reason for a rest, the entry was sent with less than its quantity.
+        # If the venue gave no reason for the unfilled quantity, the executor had cut the entry before sending it.
         why_smaller = NO_POWER if entry.lacks_buying_power else "the rest would exceed max_notional or the balance"
         log.end_order(state, entry, OrderCanceled, entry.last_venue_reason or why_smaller)
     elif entry.send_deadline < state.now:
@@ -191,12 +191,14 @@ def _must_wait(state: ExecutorState, instrument: TradedInstrument, entry: Reques
     """Return whether an entry must wait: something is unclear, or an exit must free the position or the cash first."""
     # A recent reconciliation must have found book and venue in agreement, and nothing may be in doubt since.
     is_reconciliation_old = state.now - state.reconciled_at > MAX_UNRECONCILED_NS
-    if is_reconciliation_old or any(mismatch.halts for mismatch in state.rounds_by_mismatch):
+    current_mismatches = state.rounds_by_mismatch.keys()  # even those that only one reconciliation has reported
+    if is_reconciliation_old or any(mismatch.halts for mismatch in current_mismatches):
         return True
     if not (instrument.is_up_to_date and instrument.is_reachable) or instrument.orders_missing_from_log:
         return True
 
-    # Beside a position, a change of shares without a trade would look like a split, and halt the instrument.
+    # The account's number of shares has changed without a trade, as by a transfer. If the book opened a position before
+    # that is settled, the change would look like a stock split, and halt the instrument.
     if instrument.has_shares and instrument.unexplained_change != ZERO:
         return True
 

@@ -65,22 +65,13 @@ def plan_or_end_entry(
     """Size an entry at `price`, and return its order for the venue. Return None if it must wait or has been ended."""
     request = entry.request
     market = instrument.market
+
+    # An entry for an auction can join it only before `place_from`. From then on, it goes out as an ordinary order.
     auction = request.auction if state.now < request.place_from else None
     unit_notional = worst_unit_notional(market, request, price, AUCTION_PRICE_MARGIN if auction else PRICE_MARGIN)
-
-    # The entry is cut to what the cash pays for. Together with the position and the other open entries, it must also
-    # stay within the request's `max_notional`.
-    placements = instrument.working_placements.values()
-    open_entry_quantity = total(placement.remaining for placement in placements if placement.order.role == "entry")
-    existing_quantity = abs(instrument.position) + open_entry_quantity
-    cash = min(_spendable_cash(state, instrument, entry.remaining, unit_notional), _max_cost(market, request))
-    max_quantity = cash / unit_notional
-    if request.max_notional is not None:
-        max_quantity = min(max_quantity, request.max_notional / unit_notional - existing_quantity)
-    quantity = floor_to_step(max_quantity, market.lot_size) if max_quantity < entry.remaining else entry.remaining
-
-    size = EntrySize(quantity, unit_notional, existing_quantity)
-    entry.lacks_buying_power = quantity * unit_notional > max_entry_notional(state.buying_power, request.side)
+    cash = min(_spot_cash_limit(state, instrument, entry.remaining, unit_notional), _max_cost(market, request))
+    size = _size_within_cash_and_notional(instrument, entry, unit_notional, cash)
+    entry.lacks_buying_power = size.quantity * unit_notional > max_entry_notional(state.buying_power, request.side)
     if auction:
         return _plan_auction_entry(state, instrument, entry, size, price, auction)
 
@@ -97,11 +88,31 @@ def plan_or_end_entry(
         return None
 
     # An add that the limits have cut below the venue's minimum has simply run out of room.
-    is_cut_add = existing_quantity != ZERO and quantity < entry.remaining
-    if quantity <= ZERO or (is_cut_add and is_below_minimum(market, quantity, unit_notional)):
+    is_cut_add = size.existing_quantity != ZERO and size.quantity < entry.remaining
+    if size.quantity <= ZERO or (is_cut_add and is_below_minimum(market, size.quantity, unit_notional)):
         log.end_order(state, entry, OrderCanceled, NO_ROOM)
         return None
     return _plan_within_buying_power(state, instrument, entry, size, price, cash)
+
+
+def _size_within_cash_and_notional(
+    instrument: TradedInstrument, entry: RequestedOrder, unit_notional: Decimal, cash: Decimal
+) -> EntrySize:
+    """Return an entry's size, cut to what `cash` pays for and to the request's `max_notional`.
+
+    The position and the other open entries count towards that notional too.
+    """
+    placements = instrument.working_placements.values()
+    open_entry_quantity = total(placement.remaining for placement in placements if placement.order.role == "entry")
+    existing_quantity = abs(instrument.position) + open_entry_quantity
+
+    max_quantity = cash / unit_notional
+    if entry.request.max_notional is not None:
+        max_quantity = min(max_quantity, entry.request.max_notional / unit_notional - existing_quantity)
+    quantity = entry.remaining
+    if max_quantity < quantity:
+        quantity = floor_to_step(max_quantity, instrument.market.lot_size)
+    return EntrySize(quantity, unit_notional, existing_quantity)
 
 
 def _plan_within_buying_power(
@@ -221,13 +232,13 @@ def _max_cost(market: Market, request: OrderRequested) -> Decimal:
     return request.max_cost / (1 + (market.taker_bps or ZERO) / 10_000)
 
 
-def _spendable_cash(
+def _spot_cash_limit(
     state: ExecutorState, instrument: TradedInstrument, quantity: Decimal, unit_notional: Decimal
 ) -> Decimal:
-    """Return the cash to which a spot purchase of `quantity` is cut, before its fee; `UNLIMITED` for no cut.
+    """Return the most that a spot purchase of `quantity` may cost before its fee, or `UNLIMITED` to leave it uncut.
 
-    Spreads and fees leave the account a little less than the book expects, so the last purchase of a fully invested
-    book would be rejected. A large gap is not hidden by a cut: the venue then rejects the order, which raises an alert.
+    Spreads and fees leave the account a little less cash than the book expects. Without this limit, the venue would
+    reject the last purchase of a fully invested book.
     """
     market = instrument.market
     if market.kind != "spot" or state.expected_balance is None:
@@ -242,11 +253,15 @@ def _spendable_cash(
     fee_factor = 1 + (market.taker_bps or ZERO) / 10_000
     cash = (state.expected_balance - account_size * BALANCE_TOLERANCE) / fee_factor - locked_cash
 
-    # A cut is made only if it is small, and does not leave a new position below the venue's minimum order.
+    # A new position is not cut to less than the venue's minimum order.
     affordable_quantity = floor_to_step(cash / unit_notional, market.lot_size)
     pays_for_minimum = affordable_quantity > ZERO and not is_below_minimum(market, affordable_quantity, unit_notional)
-    is_nearly_enough = quantity * unit_notional - cash <= account_size * MAX_CASH_SHORTFALL
-    return cash if (instrument.position != ZERO or pays_for_minimum) and is_nearly_enough else UNLIMITED
+    if instrument.position == ZERO and not pays_for_minimum:
+        return UNLIMITED
+
+    # A cut must not hide a large lack of cash. Uncut, the order is rejected by the venue, which raises an alert.
+    missing_cash = quantity * unit_notional - cash
+    return cash if missing_cash <= account_size * MAX_CASH_SHORTFALL else UNLIMITED
 
 
 def _plan_ordinary_entry(

@@ -61,22 +61,8 @@ def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequen
     instrument.has_announced_trade = False
     book_trades(state, instrument)
     instrument.is_position_stale = False
-
-    # The next read comes sooner while a fill that the venue has reported or announced is not booked.
-    placements = instrument.working_placements.values()
-    lagging = [placement for placement in placements if placement.reported_filled > placement.booked_quantity]
-    if lagging:
-        instrument.next_trades_read_at = state.next_poll_at(max(placement.changed_at for placement in lagging))
-    else:
-        instrument.next_trades_read_at = state.now + (NS_PER_S if may_lack_entry_fill else POLL_NS)
-
-    # Once everything is booked, later reads need not go back before this one. The client ids that were looked up to
-    # identify trades can go too, except those of open orders that the log lacks.
-    if instrument.is_up_to_date:
-        instrument.trades_booked_until = max(instrument.trades_booked_until, state.command_sent_at)
-        reports = instrument.orders_missing_from_log or ()
-        instrument.client_id_by_venue_id = {report.venue_order: report.id for report in reports}
-    forget_old_event_ids(instrument)
+    _schedule_trades_read(state, instrument, may_lack_entry_fill=may_lack_entry_fill)
+    _forget_booked_history(instrument, state.command_sent_at)
 
     # A placement that the venue does not know might still have traded. With every trade booked, it counts as lost.
     if not instrument.unbooked_trades:
@@ -84,10 +70,37 @@ def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequen
             log.advance_placement(state, placement, "trades_read")
 
 
+def _schedule_trades_read(state: ExecutorState, instrument: TradedInstrument, *, may_lack_entry_fill: bool) -> None:
+    """Set when the venue's trades are read next: sooner than usual while a fill is known of, but not booked.
+
+    `may_lack_entry_fill` says that the venue has announced a trade, perhaps an entry's, that its list did not have.
+    """
+    placements = instrument.working_placements.values()
+    lagging = [placement for placement in placements if placement.reported_filled > placement.booked_quantity]
+    if lagging:
+        instrument.next_trades_read_at = state.next_poll_at(max(placement.changed_at for placement in lagging))
+    else:
+        instrument.next_trades_read_at = state.now + (NS_PER_S if may_lack_entry_fill else POLL_NS)
+
+
+def _forget_booked_history(instrument: TradedInstrument, read_sent_at: int) -> None:
+    """Drop what was kept to recognize trades that are booked now, after a read of the venue's trades."""
+    # Once everything is booked, later reads need not go back before this one. The client ids that were looked up to
+    # identify trades can go too, except those of open orders that the log lacks.
+    if instrument.is_up_to_date:
+        instrument.trades_booked_until = max(instrument.trades_booked_until, read_sent_at)
+        reports = instrument.orders_missing_from_log or ()
+        instrument.client_id_by_venue_id = {report.venue_order: report.id for report in reports}
+    forget_old_event_ids(instrument)
+
+
 def on_incomplete_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
-    """Book what is safe from a trade list that was only partly understood, and have the position checked."""
-    # The running reconciliation goes on to the account's holdings instead of repeating this read, because a stop
-    # may be waiting for them.
+    """Book what is safe from a list of trades that the adapter could parse only in part, and have the position checked.
+
+    `trades` are the rows that it could parse.
+    """
+    # A running reconciliation does not retry the read of a skipped instrument. It goes on to the account's holdings,
+    # for which a stop may be waiting.
     if trades:
         state.skipped_instruments.add(instrument.market.instrument)
 
@@ -105,13 +118,19 @@ def on_incomplete_trades(state: ExecutorState, instrument: TradedInstrument, tra
         was_queued = event_id in instrument.unbooked_trades
         _queue_new_trades(state, instrument, [trade])
         if event_id in instrument.unbooked_trades and not was_queued:
-            if not instrument.may_lack_trades:  # the alert sets this, and so is raised once
-                text = "fills are being booked from a list of trades that is only partly understood"
-                advice = "Check that the position at the venue is the book's, and that all of it has a stop."
-                log.report_mismatch(state, VenueMismatch("trades", trade.instrument, text, advice, halts=False))
+            _report_incomplete_trades(state, instrument, trade)
             book_trades(state, instrument)
             instrument.mark_position_stale()
             state.next_reconcile_at = min(state.next_reconcile_at, state.now)
+
+
+def _report_incomplete_trades(state: ExecutorState, instrument: TradedInstrument, trade: TradeReport) -> None:
+    """Alert the operator that a trade is booked from an incomplete list, but only once until book and venue agree."""
+    is_already_reported = instrument.may_lack_trades  # logging the mismatch below sets it
+    if not is_already_reported:
+        text = "fills are being booked from a list of trades that is only partly understood"
+        advice = "Check that the position at the venue is the book's, and that all of it has a stop."
+        log.report_mismatch(state, VenueMismatch("trades", trade.instrument, text, advice, halts=False))
 
 
 def _queue_new_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
@@ -214,6 +233,9 @@ def track_attached_stop(
     client_id = entry.params.stop_id
     if stop is None or instrument.find_placement(client_id):
         return
+
+    # Even if the book has ended the stop order, its attached placement may turn up at the venue. Only the latest
+    # ended stops are remembered for that.
     if not stop.is_ended or stop.request.id in instrument.ended_stops:
         planned = PlannedOrder(stop, "stop", quantity, trigger_price=entry.params.stop_price)
         log.start_placement(state, planned, client_id, state.now)
@@ -305,7 +327,8 @@ def _log_fill(
     if placement:
         placement.order.failures = 0
 
-        # The stop was canceled to make room for this close. An earlier executor may have put it back without the log.
+        # A market or immediate-or-cancel order has closed the position, whose stop was canceled to make room for it.
+        # An earlier executor may have put that stop back while it could not write to the log, so it is searched for.
         if placement.is_immediate and instrument.position == ZERO:
             instrument.schedule_stop_search()
 

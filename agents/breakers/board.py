@@ -195,7 +195,7 @@ def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str
     if name == "drawdown":
         desk.breakers.peak_equity = desk.breakers.equity
 
-    _await_next_auction(desk, instrument)
+    _requeue_auction_entries(desk, instrument)
     _mark_scope_dirty(desk, instrument)
     key = instrument.name if instrument else desk.book.name
     desk.emit(BreakerReset, key, desk.cause, rule=name, reason=reason, response=restriction.response)
@@ -231,8 +231,11 @@ def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
     return any(listing.position_with_entries(1) or listing.position_with_entries(-1) for listing in listings)
 
 
-def _await_next_auction(desk: Desk, instrument: InstrumentState | None) -> None:
-    """Keep the entries that a lifted restriction had blocked from being sent between two auctions."""
+def _requeue_auction_entries(desk: Desk, instrument: InstrumentState | None) -> None:
+    """Queue entries that have missed their auction for the next one, now that a restriction on them has ended.
+
+    A book that trades only at auctions would otherwise send them at once. With None, this covers the whole book.
+    """
     for listing in instrument.listings if instrument else desk.instrument_list:
         auctions.requeue_missed_entry(desk, listing)
 
@@ -249,7 +252,7 @@ def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
 def lift(desk: Desk, name: str) -> None:
     """Lift a restriction that an operator has imposed."""
     del desk.breakers.restrictions[name]
-    _await_next_auction(desk, None)
+    _requeue_auction_entries(desk, None)
     agenda.mark_all_dirty(desk)
 
 

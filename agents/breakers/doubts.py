@@ -30,7 +30,9 @@ def halt_for_unbooked(desk: Desk, booking: Booking, problem: str) -> None:
 
 def record_difference(desk: Desk, difference: DifferenceFound) -> None:
     """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
-    if difference.halts and difference.about in ("position", "trades", "forgery"):
+    # A "forgery" is a record in the executor's name that it has not written, and may have been booked as a fill.
+    may_change_position = difference.about in ("position", "trades", "forgery")
+    if difference.halts and may_change_position:
         _add_doubt(desk, difference.id, PositionDoubt(difference.key, difference.unbooked, difference.cause))
 
 

@@ -45,7 +45,7 @@ def why_unbookable(desk: Desk, instrument: InstrumentState, booking: Booking) ->
         is_working = booking.order in instrument.orders.working or booking.order in instrument.orders.protective
         may_be_repeat = booking.occurred_at <= desk.accounts.fills.forgotten_at and not is_working
     elif isinstance(booking, FundingPaid) and booking.currency not in ("", desk.rates.home, *desk.rates.legs):
-        # It is neither in the book's currency nor in one that the book can convert.
+        # It is neither in the book's currency ("" or `home`), nor in one with pairs to convert it (`legs`).
         return f"the book has no rate for {booking.currency}"
     else:
         may_be_repeat = booking.occurred_at <= desk.accounts.payments.forgotten_at
@@ -190,7 +190,8 @@ def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Or
     """Alert once if the venue keeps rejecting or canceling an exit, or rejects a moved stop or take-profit."""
     # A backoff counts the failures in a row of one kind of order. Only one that this record has just raised matters.
     role = ended_order.params.role
-    backoff = instrument.orders.backoffs.get("move" if ended_order.protects else role)
+    is_protective = ended_order.protects != ""  # a failure to replace such an order counts as a "move"
+    backoff = instrument.orders.backoffs.get("move" if is_protective else role)
     if not backoff or backoff.seq != desk.seq:
         return
 
@@ -199,6 +200,8 @@ def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Or
         text = f"{name}: the venue has ended {MAX_REJECTIONS} exits in a row, and the position is still open"
         is_partial_exit = ended_order.open_quantity < abs(instrument.position.quantity)
         desk.alert("warning" if is_partial_exit else "critical", text, name, "invariant")
+
+    # Only a stop or a take-profit has a level. Its old order still protects the position, so one warning is enough.
     elif ended_order.level and is_rejection and backoff.count == 1:
         text = f"{name}: the {role_name(role)} was not moved to {ended_order.level.price}; the old one stays for now"
         desk.alert("warning", text, name)
@@ -221,7 +224,8 @@ def why_entry_missed(desk: Desk, instrument: InstrumentState, entry: Order, reas
 
     # Otherwise only a market order at a real venue is expected to fill in full.
     waits_for_price = entry.params.limit or entry.params.trigger or desk.book.execution.rests
-    if entry.is_canceling or waits_for_price or not desk.book.accounts:
+    is_simulated = not desk.book.accounts
+    if entry.is_canceling or waits_for_price or is_simulated:
         return ""
     if has_expired_unfilled:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"

@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents import agenda, valuation
 from quorum.agents.breakers.board import is_open, trip
-from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, has_as_high, window_max
+from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, is_within_slot_high, window_max
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.instrument import InstrumentState
@@ -34,9 +34,11 @@ def apply_price(desk: Desk, instrument: InstrumentState, price_before: float) ->
         state.equity += state.equity_per_point.get(instrument.name, 0.0) * (instrument.market.price - price_before)
 
     # That step is not enough if the price is an exchange rate, which revalues other positions. Nor is it if a recent
-    # fill was valued at its fill price, by a multiple of the old market price. Equity is then added up anew.
+    # fill was valued at its fill price, as a multiple of the old market price. Equity is then added up anew.
     priced_at, multiple = instrument.fill_markup
-    if instrument.index in desk.rates.converted_by or multiple != 1.0:
+    is_exchange_rate = instrument.index in desk.rates.converted_by
+    is_valued_at_fill_price = multiple != 1.0
+    if is_exchange_rate or is_valued_at_fill_price:
         instrument.fill_markup = FillMarkup(priced_at, _price_multiple(instrument))
         _recompute_equity(desk)
 
@@ -118,7 +120,8 @@ def before_time_passes(desk: Desk, until: int) -> None:
     state = desk.breakers
 
     # A backtest whose bars are all on time sets no timer for the end of the day, so its daily loss restarts here.
-    if 0 < state.day_end < until and desk.is_punctual:
+    passes_day_end = 0 < state.day_end < until  # `day_end` is 0 until the first day has begun
+    if passes_day_end and desk.is_punctual:
         _recompute_equity(desk)
         state.day_start_equity = state.equity
         state.day_end = desk.day_end(until - 1)
@@ -138,7 +141,8 @@ def _update_peaks(desk: Desk, until: int) -> None:
     last_slot = until // SLOT_NS
 
     # Usually equity is no new high, neither of all time nor of the rolling window's present time slot.
-    if state.equity <= state.peak_equity and (not has_window or has_as_high(window, last_slot, state.equity)):
+    is_within_peak = state.equity <= state.peak_equity
+    if is_within_peak and (not has_window or is_within_slot_high(window, last_slot, state.equity)):
         return
 
     peak_before = state.peak_equity

@@ -60,9 +60,12 @@ def measure_data_gap(desk: Desk, instrument: InstrumentState, limit_s: int) -> N
     needs_data = not is_idle or instrument.position.quantity
     silent_since = (instrument.market.seen_at or now) if needs_data else now
 
-    # A closed market sends nothing, so the gap counts again from each open.
+    # A closed market sends nothing. So while a gap seems too long but includes a close, it counts from the next open.
     calendar = instrument.entry_hours or instrument.calendar
-    while calendar and now - silent_since >= too_long_ns and calendar.closes_at(silent_since) <= now:
+    while calendar and now - silent_since >= too_long_ns:
+        has_closed_since = calendar.closes_at(silent_since) <= now
+        if not has_closed_since:
+            break
         silent_since = calendar.next_open(silent_since)
 
     # After a breach, the next check is one more limit from now.

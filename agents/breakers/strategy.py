@@ -75,9 +75,12 @@ def record_answer(desk: Desk) -> None:
 
 def _is_fresh(desk: Desk, closed_at: int) -> bool:
     """Return whether the answer to a bar that came at this time may still be traded, although a newer bar has come."""
-    max_age_ns = max(desk.limits.max_order_delay_s, LATE_BARS * desk.bar_s) * NS_PER_S
+    # An answer may be as late as an order may be, or a few bars late. It is never fresh after the strategy's timeout.
+    allowed_delay_ns = max(desk.limits.max_order_delay_s, LATE_BARS * desk.bar_s) * NS_PER_S
+    max_age_ns = min(allowed_delay_ns, ANSWER_WITHIN_NS)
+
     is_from_backlog = closed_at < desk.breakers.catching_up_until
-    return not is_from_backlog and desk.now - closed_at < min(max_age_ns, ANSWER_WITHIN_NS)
+    return not is_from_backlog and desk.now - closed_at < max_age_ns
 
 
 def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:

@@ -29,7 +29,7 @@ def add_to_window(window: RollingMax, slot: int, value: float) -> None:
         window.append((slot, value))
 
 
-def has_as_high(window: RollingMax, slot: int, value: float) -> bool:
+def is_within_slot_high(window: RollingMax, slot: int, value: float) -> bool:
     """Return whether adding a value would leave a rolling maximum unchanged, because its time slot has one as high."""
     return bool(window) and window[-1][SLOT] == slot and window[-1][VALUE] >= value
 

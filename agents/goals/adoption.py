@@ -125,14 +125,19 @@ def _keep_unfinished_exit(instrument: InstrumentState, old_goal: Goal) -> None:
     trade = instrument.trade
 
     # The old goal was cutting the position down to its market leg, and more than that is still open.
+    # A goal's `max_quantity` is the most that it keeps, and that of a new goal starts as the open position.
     old_leg = old_goal.market_leg
-    if goal.side == old_goal.side and old_leg and old_leg.quantity == old_goal.max_quantity < goal.max_quantity:
+    was_capped_at_market_leg = old_leg is not None and old_leg.quantity == old_goal.max_quantity
+    is_more_still_open = goal.side == old_goal.side and goal.max_quantity > old_goal.max_quantity
+    if was_capped_at_market_leg and is_more_still_open:
         goal.max_quantity = old_goal.max_quantity
         goal.market_leg = old_leg
         return
 
     # Or the old target had a leg at the market that was flat or on the other side, and so closed the position.
-    if not (trade and old_goal.target) or trade.pending_roll or trade.ended_by:
+    if not (trade and old_goal.target):
+        return
+    if trade.pending_roll or trade.ended_by:  # a futures roll or another exit already decides what becomes of it
         return
     if any(leg.size * trade.side <= 0.0 and not (leg.limit or leg.trigger) for leg in old_goal.target.legs):
         trade.ended_by = "target"
@@ -143,7 +148,8 @@ def _wanted_side(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
     """Return the side that a target with these legs wants: 1 for long, -1 for short and 0 for flat."""
     # Stop entries and limit exits leave a position as it is until they fill. Any other leg names the side.
     for leg in legs:
-        if not (leg.trigger or (leg.limit and not leg.size)):
+        is_limit_exit = leg.limit and not leg.size
+        if not (leg.trigger or is_limit_exit):
             return sign(leg.size)
 
     # No leg names a side, so the present goal's stays, as long as that goal wants to keep an open position.
@@ -165,6 +171,8 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
     """Give the new goal its market leg, which holds a fraction of a full position. It may keep, cut or enlarge one."""
     goal = instrument.goal
     legs = goal.target.legs if goal.target else ()
+
+    # Sizes of two goals can be compared only if they are on one side, and a size of 1 stands for the same quantity.
     is_comparable = old_goal.side == goal.side and old_goal.full_quantity == goal.full_quantity
 
     # A ladder that is repeated must not undo what its other legs have traded, or the levels that they have set.
@@ -185,18 +193,21 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
 
     # A changed size is that share of the present equity, whatever the position was bought for. So the position is
     # revalued. If prices have already brought it near the wanted size, it counts as that size.
-    size, quantity = keepable_position(instrument, goal.side)
-    if instrument.trade and quantity and not is_repeated and abs(wanted_size - size) >= min_change:
-        size = present_size(desk, instrument, equity)
-        instrument.trade.size = size if abs(wanted_size - size) >= min_change else wanted_size
+    open_size, open_quantity = keepable_position(instrument, goal.side)
+    asks_for_other_size = not is_repeated and abs(wanted_size - open_size) >= min_change
+    if instrument.trade and open_quantity and asks_for_other_size:
+        open_size = present_size(desk, instrument, equity)
+        instrument.trade.size = open_size if abs(wanted_size - open_size) >= min_change else wanted_size
 
-    if old_leg and is_repeated and size < wanted_size + SIZE_TOLERANCE:
+    is_position_within_target = open_size < wanted_size + SIZE_TOLERANCE
+    wants_no_increase = wanted_size < open_size + min_change
+    if old_leg and is_repeated and is_position_within_target:
         # The same entry goes on as it was sized.
         goal.market_leg = old_leg
-    elif quantity and wanted_size < size + min_change:
+    elif open_quantity and wants_no_increase:
         # To keep or to reduce the position needs no approval.
-        is_kept = wanted_size > size - min_change
-        goal.max_quantity = quantity if is_kept else quantity_after_reduction(instrument, wanted_size)
+        is_kept = wanted_size > open_size - min_change
+        goal.max_quantity = open_quantity if is_kept else quantity_after_reduction(instrument, wanted_size)
         goal.market_leg = SizedLeg(goal.side, wanted_size, quantity=goal.max_quantity, is_approved=True)
     else:
         # An increase is left to the sizer and to risk.
@@ -233,32 +244,43 @@ def _hold_weight(
     set_levels(goal, leg.levels)
 
     # A new goal starts with the open position on its side as its maximum. Without one, the sizer does the rest.
-    quantity = goal.max_quantity
-    if not quantity:
+    open_quantity = goal.max_quantity
+    if not open_quantity:
         return
 
+    # Without a price or an exchange rate the weight has no quantity, so the position stays as it is.
     price = exact(instrument.market.price)
     unit_value = valuation.unit_value(desk, instrument, price)
-    wanted = whole_lots(instrument, exact(weight) * equity / unit_value) if unit_value > ZERO else quantity
-    gap = whole_lots(instrument, abs(wanted - quantity))
+    wanted = whole_lots(instrument, exact(weight) * equity / unit_value) if unit_value > ZERO else open_quantity
+    is_worth_a_lot = wanted != ZERO
+
+    gap = whole_lots(instrument, abs(wanted - open_quantity))
     is_near_enough = gap * unit_value * 100 <= equity * exact(tolerance_pct) or is_too_small(instrument, gap, price)
 
-    # An increase is left to the sizer and to risk. To keep or to reduce the position needs no approval.
-    if wanted and is_near_enough:
-        goal.max_quantity = max(quantity, wanted)  # a late fill up to the weight may stay
-        goal.market_leg.quantity = quantity
+    # To keep or to reduce the position needs no approval. A weight that is worth less than one lot closes all of it.
+    # An increase is left to the sizer and to risk.
+    if is_worth_a_lot and is_near_enough:
+        goal.max_quantity = max(open_quantity, wanted)  # a late fill up to the weight may stay
+        goal.market_leg.quantity = open_quantity
         goal.market_leg.is_approved = True
-    elif wanted < quantity:
-        goal.max_quantity = quantity - gap if wanted else ZERO
+    elif wanted < open_quantity:
+        goal.max_quantity = open_quantity - gap if is_worth_a_lot else ZERO
         goal.market_leg.quantity = goal.max_quantity
         goal.market_leg.is_approved = True
 
 
 def _keep_working_entry(instrument: InstrumentState, old_leg: SizedLeg | None) -> None:
-    """Let a repeated weight keep its old market leg while its entry works. A higher price must not cancel that."""
+    """Keep the old goal's market leg if a portfolio repeats its weight while the entry for it is still working.
+
+    Sized again at a higher price, the weight would be a smaller quantity, and that entry would be canceled.
+    """
     leg = instrument.goal.market_leg
-    if not (leg and old_leg) or leg.is_approved or (leg.key, leg.levels) != (old_leg.key, old_leg.levels):
+    if not (leg and old_leg) or leg.is_approved:  # a leg that is approved this early enters nothing
         return
+    is_repeated = (leg.key, leg.levels) == (old_leg.key, old_leg.levels)  # a key is the side, size and prices
+    if not is_repeated:
+        return
+
     working = instrument.orders.working.values()
     if any(order.params.role == "entry" and not order.is_canceling for order in working):
         instrument.goal.market_leg = old_leg
@@ -327,7 +349,11 @@ def quantity_after_reduction(instrument: InstrumentState, size: float) -> Decima
 
 
 def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old_goal: Goal) -> None:
-    """Add a target's legs that wait for a price to the new goal, as entries and as scale-outs."""
+    """Sort a target's legs that wait for a price into three lists of the new goal.
+
+    `scale_outs` are limit exits, largest remaining position first. `resting_entries` are still to fill, smallest first.
+    `filled_entries` are steps of a ladder that the open position already covers, and need no order.
+    """
     goal = instrument.goal
     open_size, open_quantity = keepable_position(instrument, goal.side)
 
@@ -345,8 +371,8 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
         if is_on_goals_side and (is_reached or not sized.size):
             set_levels(goal, leg.levels)
 
-        # A leg is an exit, an entry that is still ahead, or a step of a ladder that the position already covers.
-        if leg.reduces or not leg.size:
+        is_exit = leg.reduces or not leg.size
+        if is_exit:
             if is_on_goals_side:
                 goal.scale_outs.append(sized)
         elif not is_on_goals_side or sized.size > base_size + SIZE_TOLERANCE:
@@ -358,7 +384,8 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
     _inherit_stop_entry_levels(goal, old_goal)
 
     # The first entry of a new position opens with all levels that were named so far.
-    if goal.resting_entries and goal.side and not (open_quantity or goal.market_leg):
+    starts_flat = not (open_quantity or goal.market_leg)
+    if starts_flat and goal.side and goal.resting_entries:
         first_entry = goal.resting_entries[0]
         set_levels(goal, first_entry.levels)
         first_entry.levels = goal.levels

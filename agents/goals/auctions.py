@@ -61,7 +61,7 @@ def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarg
     if previous:
         previous.is_superseded = _wants_less(queue[0], previous)
 
-    # Even an empty rest is applied if the old goal has resting orders, since that cancels them.
+    # The legs without an auction trade now. If there are none, a target without legs still cancels resting orders.
     legs_for_now = tuple(leg for leg in legs if not leg.at)
     if legs_for_now or instrument.goal.resting_entries or instrument.goal.scale_outs:
         return replace(received, target=replace(received.target, legs=legs_for_now))
@@ -124,7 +124,8 @@ def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> 
     if auction == "close":
         return AuctionTiming(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
 
-    # Where a day opens as the last one closes, that day's last bar arrives just after the open. It still gets that one.
+    # In a market without a break, a day's last bar arrives just after the next day has opened. The answer to that bar
+    # should not wait a whole day, so an open that is at most a short grace period ago still counts as the next.
     day_index = calendar.day_opens.searchsorted(desk.now - grace_ns(desk.bar_s))
     return AuctionTiming(auction, calendar.day_opens.item(day_index))
 
@@ -196,7 +197,10 @@ def warn_of_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRe
     calendar = instrument.calendar
     if not (timing and timing.auction == "close" and calendar) or _must_close_now(desk, instrument):
         return
-    if order.place_from == calendar.next_open(timing.at):
+
+    # `place_from` is the earliest time at which the executor sends the order to the venue.
+    open_after_auction = calendar.next_open(timing.at)
+    if order.place_from == open_after_auction:
         text = f"{instrument.name}: an {order.role} has missed the close, and trades at the next open"
         desk.alert("warning", text, instrument.name)
 

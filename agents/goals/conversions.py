@@ -30,6 +30,7 @@ def split_level(level: PriceLevel | None, split: CorporateActionApplied) -> Pric
 
 def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionApplied) -> None:
     """Adjust the prices and quantities of an instrument's targets, goal, round trip and vote for a split."""
+    # Prices are rounded to ticks. Quantities are rounded down to whole lots, like those of orders that open a position.
     _convert_instrument(
         desk,
         instrument,
@@ -126,7 +127,8 @@ def finish_roll(desk: Desk, expiring: InstrumentState, successor: InstrumentStat
     goal = expiring.goal
     size, quantity = keepable_position(expiring, goal.side)
     quantity = min(quantity, goal.max_quantity)
-    if quantity and not (goal.market_leg and goal.market_leg.quantity >= quantity):
+    is_covered_by_market_leg = goal.market_leg is not None and goal.market_leg.quantity >= quantity
+    if quantity and not is_covered_by_market_leg:
         goal.market_leg = SizedLeg(goal.side, size, quantity=quantity, is_approved=True)
 
     # The goal and the targets move to the next contract. So does the round trip, if anything is kept.
@@ -139,7 +141,11 @@ def finish_roll(desk: Desk, expiring: InstrumentState, successor: InstrumentStat
     expiring.goal = Goal()
     expiring.trade = None
     expiring.signal.latest_target = None
+    _convert_to_next_contract(desk, expiring, successor)
 
+
+def _convert_to_next_contract(desk: Desk, expiring: InstrumentState, successor: InstrumentState) -> None:
+    """Restate the goal that a future's next contract has just taken over in that contract's prices and quantities."""
     # Prices move by the difference between the contracts, and quantities by the ratio of their multipliers.
     tick = successor.spec.at(desk.now).tick_size
     spread = exact(float(f"{roll_spread(expiring, successor):.10g}"))  # ten digits drop the subtraction's float error
@@ -152,7 +158,7 @@ def finish_roll(desk: Desk, expiring: InstrumentState, successor: InstrumentStat
     )
 
     # Resting entries are sized and checked again in the new contract.
-    for leg in goal.resting_entries:
+    for leg in successor.goal.resting_entries:
         leg.is_approved = False
 
 

@@ -44,13 +44,16 @@ def best_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade
 def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Record the most favorable price of the latest market event, so that a trailing stop cannot miss it."""
     trade.best_price = best_price(desk.book.exits, instrument, trade)
-    row = instrument.market.row
-    if not (follows_ticks(desk.book.exits) and row and row[0] == BAR):
+    latest_event = instrument.market.row
+    if not (follows_ticks(desk.book.exits) and latest_event):
+        return
+    kind, _, _, ended_at, _, values, _ = latest_event
+    if kind != BAR:
         return
 
     # A book that follows ticks has got a bar. Its high or low stands in for them, if the position was open for at least
     # nine tenths of the bar. Otherwise that extreme may well be from before the entry.
-    _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
+    _, high, low, _, _, length_ns = values
     position_age_ns = instrument.clock.age(trade.opened_at, ended_at)
     bar_trading_ns = instrument.clock.age(ended_at - int(length_ns), ended_at)
     if bar_trading_ns > 0 and 10 * position_age_ns >= 9 * bar_trading_ns:

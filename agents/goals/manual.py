@@ -17,6 +17,8 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 
 LIMIT_RESTS_S = 3_600
 """A manual limit order rests for at least this long, unless the book sets `limit_expiry_s`."""
+LIMIT_RESTS_BARS = 5
+"""It also rests for at least this many bars, which matters if they are long."""
 
 
 def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequested) -> None:
@@ -32,7 +34,7 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     # that a market order needs to fill, and more if it rests as a limit order.
     lifetime_s = fill_timeout_s(desk.limits, desk.bar_s)
     if request.limit_price:
-        rests_s = desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s)
+        rests_s = desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, LIMIT_RESTS_BARS * desk.bar_s)
         lifetime_s = max(lifetime_s, rests_s)
     elif desk.book.execution.rests:
         lifetime_s += styles.lifetime_s(desk)
@@ -71,10 +73,11 @@ def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
 
     entries_need_votes = desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio
     if entries_need_votes:
-        # The strategy's target returns, but the standing vote is locked if it would enter. The next vote unlocks it.
+        # The strategy's target becomes the goal again. The last vote would open a position at once if it agrees with
+        # that target or overrules it. In that case the voted side is locked, and may not enter until the next vote.
         voted_side = SIDES[signal.vote.action] if signal.vote else 0
-        would_enter = voted_side == wanted_side or sources.vote_overrules(desk, instrument)
-        signal.locked_side = voted_side if would_enter else 0
+        would_vote_open = voted_side == wanted_side or sources.vote_overrules(desk, instrument)
+        signal.locked_side = voted_side if would_vote_open else 0
         sources.return_to_strategy(desk, instrument)
     elif wanted_side:
         # The strategy's target is locked out, as after a stop.
@@ -88,10 +91,14 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     signal.is_vote_followed = False
     instrument.signal_end = SignalEnd(desk.seq)  # it has no side, so it blocks no target
 
+    latest = signal.latest_target
+    is_portfolio_weight = latest is not None and latest.unit == "weight"
+    is_from_other_program = not desk.book.strategy.is_hosted
+
     # A rule repeats its target at the next bar. A portfolio or another program may not do so for a long time, so their
     # stored target becomes the goal again now.
-    latest = signal.latest_target
-    if latest and latest.is_locked_out and (latest.unit == "weight" or not desk.book.strategy.is_hosted):
+    may_not_be_repeated = is_portfolio_weight or is_from_other_program
+    if latest and latest.is_locked_out and may_not_be_repeated:
         latest.is_locked_out = False
         sources.return_to_strategy(desk, instrument)
     agenda.mark_dirty(desk, instrument)

@@ -19,8 +19,11 @@ def would_open(desk: Desk, instrument: InstrumentState, side: int) -> bool:
 
     # An operator or the calendar forbids entries on purpose. An entry that a breaker blocks still counts as missed.
     for restriction in (desk.breakers.restrictions | instrument.restrictions).values():
-        if restriction.source != "breaker" and restriction.response in ("stop", "close"):
+        forbids_entries = restriction.response in ("stop", "close")
+        if forbids_entries and restriction.source != "breaker":
             return False
+
+    # Nor is an entry missed if it lacks the voters' support. A goal that a vote has set has that support.
     return instrument.goal.source == "vote" or votes.allows_entry(desk, instrument, side)
 
 

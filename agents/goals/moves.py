@@ -58,13 +58,19 @@ class OpenPosition(NamedTuple):
         return -distance if count < 0 else distance
 
     def after_gain(self, count: float) -> Decimal:
-        """Return the price at which the position has gained this many ATRs. Without an ATR, it is out of reach."""
-        return self.position.first_price + self.atrs(count) if self.position.atr else NO_PRICE.copy_sign(exact(count))
+        """Return the signed price at which the position has gained `count` ATRs, or lost them if that is negative."""
+        if self.position.atr:
+            return self.position.first_price + self.atrs(count)
+
+        # Until the ATR is measured, that price is out of reach: +infinity for a gain, and -infinity for a loss.
+        return NO_PRICE.copy_sign(exact(count))
 
     def on_tick(self, stop: Decimal) -> Decimal:
-        """Round a stop to a tick, away from the market."""
+        """Round a stop to a tick, away from the market. It comes and goes as a signed price: negative for a short."""
         side = self.position.side
-        return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
+        venue_price = side * stop
+        rounded = level_on_tick(venue_price, self.instrument.tick_size, -side) or ZERO
+        return side * rounded
 
     def step(self) -> Decimal:
         """Return the smallest price distance by which an exit rule may move the stop, from `exits.min_step_atr`."""
@@ -114,7 +120,11 @@ def trail_by_percent(current: OpenPosition, percent: float) -> Iterator[Move]:
 
 
 def _trail(current: OpenPosition, at_price: Decimal, stop: Decimal) -> Tighten:
-    """Return a request to move the stop at a price, but not before the position has gained `trail_after_atr`."""
+    """Return a request to move the stop to `stop` once the price reaches `at_price`.
+
+    The setting `trail_after_atr` delays it until the position has gained that many ATRs. Prices are negative for a
+    short, so the higher of two is always reached later.
+    """
     gain_atrs = current.settings.trail_after_atr
     if gain_atrs:
         at_price = max(current.after_gain(gain_atrs), at_price)

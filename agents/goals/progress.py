@@ -92,7 +92,8 @@ def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReaso
 
     # A target with an entry on the other side lives on for that side.
     goal = instrument.goal
-    if goal.resting_entries or (goal.side and goal.side == -side):
+    wants_other_side = goal.side != 0 and goal.side == -side
+    if wants_other_side or goal.resting_entries:
         latest.side = -side
         return
     if latest.is_locked_out:
@@ -133,10 +134,12 @@ def drop_entries(instrument: InstrumentState) -> None:
     """Drop all unfilled entries and keep the position. The next target can enter again, even if it is the same."""
     goal = instrument.goal
 
-    # An entry may still fill before its cancel arrives. That fill is kept too, unless the position is being reduced.
+    # The book closes whatever exceeds `max_quantity`. An entry may still fill before its cancel arrives, so that cap is
+    # raised to keep the fill, unless the position is above the cap and so is being reduced anyway.
     if goal.entries and instrument.position_on(goal.side) <= goal.max_quantity:
         largest_leg = max(leg.quantity for leg in goal.entries)
-        goal.max_quantity = max(goal.max_quantity, min(instrument.position_with_entries(goal.side), largest_leg))
+        position_after_late_fills = min(instrument.position_with_entries(goal.side), largest_leg)
+        goal.max_quantity = max(goal.max_quantity, position_after_late_fills)
 
     goal.market_leg = None
     goal.resting_entries = []
@@ -213,42 +216,46 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
     """Complete, drop or retry the leg whose entry order has ended, for the executor's `reason`."""
     goal = instrument.goal
     trade = instrument.trade
-    quantity = instrument.position_on(leg.side)
+    position = instrument.position_on(leg.side)
     is_market_leg = leg is goal.market_leg
     is_ended_by_venue = not entry.is_canceling
 
-    # A limit or the balance has left no headroom for the rest, so the leg counts as complete.
-    if reason in CUT_SHORT and trade and quantity and (leg.is_approved or not entry.has_filled):
-        fix_entry_quantity(instrument, leg, min(leg.quantity, quantity))
+    # The account's limit or balance leaves no room for the rest, so the leg counts as complete with the open position.
+    is_cut_short = reason in CUT_SHORT and (leg.is_approved or not entry.has_filled)
+    if is_cut_short and trade and position:
+        fix_entry_quantity(instrument, leg, min(leg.quantity, position))
         trade.size = leg.size if is_market_leg else max(trade.size, leg.size)
         goal.resting_entries = [other for other in goal.resting_entries if other is not leg]
         size_scale_outs(instrument)
+        return
 
-    # The price was already beyond the stop or take-profit, so the trade is over, as if it had closed at once.
-    elif (
-        reason == PASSED
-        and is_ended_by_venue
-        and is_market_leg
-        and goal.unit == "fraction"
-        and not instrument.position_with_entries(leg.side)
-    ):
+    # The price had already passed the stop or take-profit. If nothing is open, the trade is over, as if it had closed
+    # at once. A portfolio's weight, whose unit is not "fraction", is not given up for that.
+    has_passed_level = reason == PASSED and is_ended_by_venue
+    is_signals_market_entry = is_market_leg and goal.unit == "fraction"
+    if has_passed_level and is_signals_market_entry and not instrument.position_with_entries(leg.side):
         drop_leg(desk, instrument, leg, "passed")
+        return
 
     # The account cannot take the order, or it was a manual trade, which is tried once.
-    elif (reason.startswith(DECLINED) and is_ended_by_venue) or goal.is_manual:
+    is_declined = reason.startswith(DECLINED) and is_ended_by_venue
+    if is_declined or goal.is_manual:
         drop_leg(desk, instrument, leg)
+        return
 
     # `execution.style` had made it a limit order. The leg settles for what that has filled, or else tries again after
     # any bar that ends later than the last closed one.
-    elif is_ended_by_venue and styles.applies_to(desk.book, instrument.goal, leg):
-        if entry.has_filled and quantity:
-            fix_entry_quantity(instrument, leg, min(leg.quantity, quantity))
+    if is_ended_by_venue and styles.applies_to(desk.book, instrument.goal, leg):
+        if entry.has_filled and position:
+            fix_entry_quantity(instrument, leg, min(leg.quantity, position))
         else:
             leg.retry_bar_end_s = instrument.market.closed_until + 1
             _reset_leg_size(instrument, leg)
+        return
 
-    # The rest is ordered again, at once or after a restriction. Prices will have moved by then.
-    elif leg.quantity > quantity and (is_market_leg or desk.restriction_on(instrument, "stop", "close")):
+    # The rest is ordered again, at once or after a restriction on entries. Prices will have moved by then.
+    has_unfilled_rest = leg.quantity > position
+    if has_unfilled_rest and (is_market_leg or desk.restriction_on(instrument, "stop", "close")):
         _reset_leg_size(instrument, leg)
 
 

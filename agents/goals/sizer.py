@@ -111,13 +111,16 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
 
 def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
+    # `priced_seq` is the last journal record that has changed a price or the accounts. `sized_seq` is the one that the
+    # sizes are based on, or 0 if they were never computed or have been discarded.
     return instrument.goal.sized_seq == 0 or instrument.goal.sized_seq < desk.priced_seq
 
 
 def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Rejection | None:
     """Set the quantity of each entry leg that is not yet approved, at current prices. Return a rejection if one fails.
 
-    A leg's quantity is the whole position once it has filled, so each leg builds on the one below it.
+    A leg's quantity is the whole position once it has filled, so each leg builds on a *base*: the position after the
+    next smaller leg on its side. An approved leg keeps its quantity, and only serves as the base of the next.
     """
     goal = instrument.goal
     price = exact(instrument.market.price)
@@ -146,8 +149,9 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
                     leg.quantity = position.quantity + whole_lots(instrument, unrounded - position.quantity)
                 remainder = unrounded - leg.quantity
 
-        # If the ladder has already filled beyond its market leg, the next leg builds on the open position too.
-        if leg is goal.market_leg and leg.quantity < base_quantity <= goal.max_quantity:
+        # This leg is the base of the next, unless resting legs have already filled beyond it and that much is kept.
+        is_below_position = leg is goal.market_leg and leg.quantity < base_quantity
+        if is_below_position and base_quantity <= goal.max_quantity:
             base_by_side[leg.side] = base_size, base_quantity
         else:
             base_by_side[leg.side] = leg.size, leg.quantity + remainder
@@ -170,8 +174,8 @@ def _size_leg(
 
     `base_size` and `base_quantity` are the position just below the leg. `price` is the last market price.
     """
-    # A stop entry is sized at its trigger if that is still ahead, and a sell limit at its limit. A buy limit is sized
-    # at the last price, because that is higher and the order then cannot be too large.
+    # A stop entry is sized at its trigger if that is still ahead. A limit entry is sized at the highest price at which
+    # it would fill now or at its limit, so that it is not too large: for a buy, that is at most the last price.
     if leg.trigger:
         price = max(price, leg.trigger) if leg.side > 0 else min(price, leg.trigger)
     elif leg.limit and leg.side < 0:
@@ -218,7 +222,8 @@ def _size_fraction(
     if desk.limits.sizing == "risk_per_trade" and base_size and base_quantity:
         full_quantity = min(full_quantity, base_quantity / exact(base_size))
 
-    # More than one full position is leverage. Only a target can ask for that, and not the sum of past adds.
+    # The increase starts as one full position. More is leverage, which needs the book's permission and a leg that is
+    # that large in the strategy's own target.
     increase = full_quantity
     added_size = max(leg.size - base_size, 0.0)
     target = instrument.goal.target
@@ -332,10 +337,12 @@ def _kelly_notional(
     totals = desk.memory.totals
     notional = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
 
-    # Without an edge the book still trades a probe, or it could never measure one again. The venue must accept that
-    # probe after it has been scaled down, and after rounding has taken up to one lot from it.
+    # Without an edge the book still trades a small position, the probe, or it could never measure an edge again.
     lot_notional = instrument.spec.lot_size * unit_value
     venue_minimum = instrument.spec.min_notional * valuation.exchange_rate(desk, instrument)
+
+    # The venue must accept the probe. Rounding down takes up to one lot from it, so that is added. Where the venue has
+    # no minimum, 1.5 lots safely round down to one. Votes and fractions will scale it down, so it is scaled up first.
     min_probe = max(venue_minimum, lot_notional / 2) + lot_notional
     for _, _, factor in _scalings(desk, instrument, leg.side, leg.size):
         min_probe /= exact(factor or 1.0)
@@ -428,6 +435,7 @@ def _why_unmeasured(instrument: InstrumentState, bars_needed: int, move_per_bar:
 
 
 def _too_few_bars(instrument: InstrumentState, bars_needed: int) -> Rejection:
+    """Return the rejection of an entry whose instrument has too few closed bars to measure its volatility."""
     return Rejection("volatility is not measured yet", "closed bars", str(bars_needed), str(instrument.market.bars))
 
 

@@ -17,18 +17,21 @@ LEVEL_PCT_RANGE = 100 * MIN_PRICE, 99.999999
 
 def why_refused(desk: Desk, event: TargetsStated) -> str:
     """Return why a strategy's set of targets is invalid or out of date, or an empty string if it can be used."""
-    problem = _why_out_of_turn(desk, event)
+    problem = _why_wrong_sender_or_time(desk, event)
     for target in event.targets:
         problem = problem or _why_target_invalid(desk, target, event.unit)
     return problem
 
 
-def _why_out_of_turn(desk: Desk, event: TargetsStated) -> str:
+def _why_wrong_sender_or_time(desk: Desk, event: TargetsStated) -> str:
     """Return why targets come from the wrong program or the wrong time, or an empty string if they do not."""
-    # The book's strategy names the last journal record that it `saw`. Another program names its newest `bar_end`.
+    # Targets say what they answer. The strategy that Quorum runs for the book puts the `seq` of the last journal record
+    # that it has read in `saw`. Another program leaves that 0, and puts the end of its newest bar in `bar_end`.
     is_from_books_strategy = event.saw != 0
     settings = desk.book.strategy
-    if settings.rule != "external" and not (settings.is_hosted and is_from_books_strategy):
+    takes_any_program = settings.rule == "external"
+    is_expected_sender = takes_any_program or (settings.is_hosted and is_from_books_strategy)
+    if not is_expected_sender:
         return "the book takes no targets from another program; set `strategy.rule: external`"
     if not (is_from_books_strategy or event.bar_end):
         return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
@@ -44,7 +47,8 @@ def _why_out_of_turn(desk: Desk, event: TargetsStated) -> str:
         epoch = watermarks.epoch
         return f"a producer with the epoch {epoch} has taken over; raise `epoch`, or resume the book to forget it"
 
-    # New settings of the strategy also move `answered_seq`, so that the answers of the old one count as older.
+    # Targets must not be older than the last ones that were accepted. New settings of the strategy also move
+    # `answered_seq`, so that the answers of the old strategy count as older.
     if is_from_books_strategy:
         is_older = event.saw <= watermarks.answered_seq
     else:
@@ -77,7 +81,8 @@ def why_legs_invalid(legs: tuple[Leg, ...]) -> str:
     """Return why the legs of a target are invalid, alone or together, or an empty string if they are valid."""
     for leg in legs:
         # A partial exit (`reduces`) needs a limit price. No exit may have a trigger, since that is a stop's job.
-        if (leg.reduces and not leg.limit) or (leg.trigger and (leg.reduces or not leg.size)):
+        is_exit = leg.reduces or not leg.size
+        if (leg.reduces and not leg.limit) or (is_exit and leg.trigger):
             return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
 
         # `at` names the opening or the closing auction.
@@ -102,9 +107,12 @@ def _why_legs_conflict(legs: tuple[Leg, ...]) -> str:
     if len(market_legs) > 1:
         return "two positions to hold now; give all but one a `limit` or a `trigger`"
 
+    # A leg of size 0 closes the position. If that is to happen now, a second one would have nothing left to close.
     sizes = [leg.size for leg in legs]
-    if market_legs and not market_legs[0].size and sizes.count(0.0) > 1:
+    is_flat_now = bool(market_legs) and not market_legs[0].size
+    if is_flat_now and sizes.count(0.0) > 1:
         return "FLAT both at the market and at a `limit`; keep one, or give the entry a `take_profit`"
+
     has_both_sides = min(sizes) < 0.0 < max(sizes)
     if has_both_sides and not all(leg.trigger or closes_at_market(leg) for leg in legs):
         return "orders on both sides, which only stop entries can be; give each a `trigger`"

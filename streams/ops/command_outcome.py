@@ -111,7 +111,9 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     @property
     def is_final(self) -> bool:
         """Return whether waiting would change nothing."""
-        return self.status in ("done", "refused") or (self.status == "closing" and not self.still_open)
+        # A kill stays "closing" while fills are unbooked, but only a person can close those, at the venue.
+        has_only_unbooked_left = self.status == "closing" and not self.still_open
+        return self.status in ("done", "refused") or has_only_unbooked_left
 
     def sentence(self, command: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
@@ -168,6 +170,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
 
     @property
     def _owner_holding_remarks(self) -> list[str]:
+        """Return a remark on each holding that a kill leaves at the venue, because it is the account owner's."""
         return [f"still at the venue, and not counted as the book's: {holding}" for holding in self.owner_holdings]
 
     def _describe_effect(self, command: Command) -> str:

@@ -134,7 +134,7 @@ class TimelineFollower(ABC):
         """Decode records, and pass them to `_on_journal_records` or `_on_output`."""
 
     def _new_shelf(self) -> Shelf:
-        """Return the shelf of a new timeline."""
+        """Return an empty store on disk, to which a new timeline moves its old events to save memory."""
         return Shelf()
 
     def catch_up(self) -> None:
@@ -189,6 +189,9 @@ class TimelineFollower(ABC):
         # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.
         timeline.last_seq = min(self._last_journal_seq[book], self._last_processed_seq[book])
         timeline.locked = view.locked_instruments
+
+        # `warm_at` is when the indicators have enough bars. The view has a forecast of it, which is 0 once that has
+        # happened. The timeline keeps the time, which then cannot lie in the future.
         is_warming_up = view.warm_at != 0
         timeline.warm_at = view.warm_at if is_warming_up else min(timeline.warm_at, timeline.now)
         _trim_history(timeline, self._history_ns)
@@ -245,8 +248,11 @@ class TimelineFollower(ABC):
         """Keep a dead letter with a shortened payload, unless it repeats one about the same record."""
         same_position = [earlier for earlier in self.dead_letters if earlier.position == letter.position]
         shortened = replace(letter, payload=letter.payload[:MAX_DEAD_LETTER_BYTES])
-        distinct = distinct_letters([*same_position, shortened])
-        self.dead_letters.extend(islice(distinct, len(same_position), None))
+
+        # The earlier letters differ from each other, so the count grows only if the new one is no duplicate.
+        distinct = list(distinct_letters([*same_position, shortened]))
+        if len(distinct) > len(same_position):
+            self.dead_letters.append(shortened)
 
 
 def _trim_history(timeline: Timeline, history_ns: int) -> None:

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
@@ -144,6 +144,46 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
     equity_mark = view.equity_mark
     priced_at = valuation.priced_at if valuation else 0
 
+    problems = _problems_of(view, state, breaker_trips, now)
+
+    at_venues = f" at {', '.join(view.accounts)}" if view.accounts else ""
+    return BookStatus(
+        book=view.book,
+        now=now,
+        state=state,
+        is_alarming=problems.is_alarming,
+        reason=problems.reason,
+        money=view.money,
+        money_text=MONEY_WORDS[view.money] + at_venues,
+        venues=view.accounts,
+        currency=view.currency,
+        equity=equity_mark.equity if equity_mark else None,
+        pnl=equity_mark.profit if equity_mark else None,
+        pnl_today=timeline_state.pnl_today if timeline_state else view.profit_today(now),
+        priced_at=priced_at or None,
+        price_age_s=round((now - priced_at) / NS_PER_S, 3) if priced_at else None,
+        stale=problems.stale_instruments,
+        opens_at=valuation.opens_at if valuation and valuation.opens_at > now else None,
+        holdings=_positions_with_stops(view, orders, now),
+        positions_known=view.projection_has_all_positions if timeline_state else view.knows_positions,
+        lag=view.lag,
+        manual=view.manual_instruments,
+        locked=view.locked_instruments,
+    )
+
+
+class _Problems(NamedTuple):
+    """What keeps a book from trading normally, as its `BookStatus` shows it."""
+
+    is_alarming: bool
+    reason: str
+    stale_instruments: tuple[str, ...]
+
+
+def _problems_of(view: BookView, state: State, breaker_trips: Iterable[BreakerTripped], now: int) -> _Problems:
+    """Return what is broken or halted in a book. A halt or a closed market alone is explained, but is not alarming."""
+    valuation = view.valuation
+
     # A book that no longer trades needs no prices, so their lack is no problem.
     stale_instruments: tuple[str, ...] = ()
     withheld_price_reasons: list[str] = []
@@ -163,29 +203,10 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
     else:
         remarks = [blocked_partitions, halt_remark, *withheld_price_reasons, price_remark]
 
-    at_venues = f" at {', '.join(view.accounts)}" if view.accounts else ""
-    return BookStatus(
-        book=view.book,
-        now=now,
-        state=state,
+    return _Problems(
         is_alarming=is_out_of_order or bool(stale_instruments or blocked_partitions or withheld_price_reasons),
         reason="; ".join(remark for remark in remarks if remark),
-        money=view.money,
-        money_text=MONEY_WORDS[view.money] + at_venues,
-        venues=view.accounts,
-        currency=view.currency,
-        equity=equity_mark.equity if equity_mark else None,
-        pnl=equity_mark.profit if equity_mark else None,
-        pnl_today=timeline_state.pnl_today if timeline_state else view.profit_today(now),
-        priced_at=priced_at or None,
-        price_age_s=round((now - priced_at) / NS_PER_S, 3) if priced_at else None,
-        stale=stale_instruments,
-        opens_at=valuation.opens_at if valuation and valuation.opens_at > now else None,
-        holdings=_positions_with_stops(view, orders, now),
-        positions_known=view.projection_has_all_positions if timeline_state else view.knows_positions,
-        lag=view.lag,
-        manual=view.manual_instruments,
-        locked=view.locked_instruments,
+        stale_instruments=stale_instruments,
     )
 
 

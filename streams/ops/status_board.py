@@ -31,6 +31,7 @@ class StatusBoard:
         self._status = status
 
     def _why_not_ready(self) -> str:
+        """Return why the health page should report the book as not ready, or an empty string if it is ready."""
         status = self._status
         if status is None:
             return "its log is being read"

@@ -30,7 +30,11 @@ def histories(
     """
     builder = builder_type(book)
     bar_ns = book.features.bar_s * NS_PER_S
-    first_at, last_at = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span
+
+    # The strategy cannot decide with fewer bars than `builder.needed`. `builder.wanted` is more, so averages settle.
+    earliest_time, _ = ALWAYS
+    files = find_files(archive, earliest_time, now)
+    first_at, last_at = Archive(archive, files, book, earliest_time, now, named_at=now).span
     if now - last_at > _max_gap_ns(book, builder.needed):
         raise ArchiveError(
             f"{archive}: ends at {formats.moment(last_at)} UTC, too long ago for averages of {builder.needed:,} bars;"

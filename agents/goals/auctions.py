@@ -23,7 +23,7 @@ ADVANCE_NS = 15 * NS_PER_MIN
 """Orders are placed this long before their auction. The NYSE takes those for the close until ten minutes before it."""
 
 
-def are_involved(desk: Desk, target: Target) -> bool:
+def may_involve_auction(desk: Desk, target: Target) -> bool:
     """Return whether a target may be meant for an auction, or may replace one that is."""
     if desk.auction_targets or desk.book.execution.at in ("open", "close"):
         return True

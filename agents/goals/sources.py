@@ -91,7 +91,7 @@ def without_side(target: Target, side: int) -> Target:
 
 def _apply_or_queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
     """Apply the strategy's new target now, or queue it for the opening or closing auction that it names."""
-    is_auction_involved = auctions.are_involved(desk, received.target)
+    is_auction_involved = auctions.may_involve_auction(desk, received.target)
     due_now = auctions.queue_target(desk, instrument, received) if is_auction_involved else received
     if due_now:
         _apply_target(desk, instrument, due_now, equity)

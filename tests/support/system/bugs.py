@@ -102,7 +102,11 @@ BUGS = {
         "strategy_log.save(saved, self.next_offset + 9)",
     ),
     "commits-past-open-request": Bug(
-        "gateway", 8, "streams.workers.gateway.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+        "gateway",
+        8,
+        "streams.workers.gateway.gateway",
+        "next(iter(self._unfinished[partition]), next_offset)",
+        "next_offset",
     ),
     "forgets-spending": Bug(
         "gateway", 13, "streams.workers.gateway.call_logs", "            account.budget.apply(call)\n", ""

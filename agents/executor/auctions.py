@@ -62,7 +62,7 @@ def _blocks_other_orders(instrument: TradedInstrument, order: RequestedOrder) ->
     side = order.request.side
     others = [other for other in instrument.orders.values() if other is not order and other.is_wanted]
 
-    # Only the stops and take-profits of a position count, and only once their entry has ended.
+    # Only the stops and take-profits of a position count, and only once their entry (`lot_id`) has ended.
     protective = []
     if instrument.position != ZERO:
         protective = [other for other in others if other.role in PROTECTIVE and other.lot_id not in instrument.orders]
@@ -72,10 +72,14 @@ def _blocks_other_orders(instrument: TradedInstrument, order: RequestedOrder) ->
         opposes_position = instrument.position * SIGN[side] < 0
         return opposes_position or (instrument.market.is_one_sided and bool(protective))
 
-    # A reversal's entry must wait for its exit, and what a partial exit leaves must keep its stop.
+    # A reversal's entry must wait for its exit.
     is_reversal = any(other.role == "entry" and other.request.side == side for other in others)
+
+    # A triggered stop or take-profit must close now, and not at the auction. What a partial exit leaves needs its stop.
+    must_close_now = any(other.is_triggered for other in protective)
     is_partial_exit = order.remaining < instrument.closable_quantity(side)
-    return is_reversal or any(other.is_triggered or (is_partial_exit and other.role == "stop") for other in protective)
+    must_keep_stop = is_partial_exit and any(other.role == "stop" for other in protective)
+    return is_reversal or must_close_now or must_keep_stop
 
 
 def is_past_cutoff(placement: TrackedPlacement, now: int) -> bool:

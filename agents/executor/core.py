@@ -354,25 +354,13 @@ def _issue_command(state: ExecutorState, call: VenueCall) -> Command:
 
 def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> Place:
     """Log one planned order, or both halves of an OCO order, and return the command that sends them."""
-    first = planned_orders[0]
-    order = first.order
+    order = planned_orders[0].order
     instrument = state.instruments[order.request.instrument]
+    is_repeatable = _is_repeatable_stop(instrument, planned_orders[0])
 
-    # The order's count of placements makes each client order id one that the venue has never taken.
-    client_ids = [
-        with_checksum(state.book, derived_id(planned.order.request.id, "placement", planned.order.placement_count))
-        for planned in planned_orders
-    ]
-
-    # The adapter need not wait long for the answer to a stop if a second one could do no harm. That holds only for its
-    # first try, and only if all working placements belong to its own lot and the venue has answered for each.
-    working = instrument.working_placements.values()
-    is_undisturbed = all(placement.order.lot_id == order.lot_id and placement.status != "sent" for placement in working)
-    is_first_try = order.undelivered_tries == 0
-    is_repeatable = first.order_type == "stop" and instrument.may_repeat_stop and is_undisturbed and is_first_try
-
-    # Without the log, a stop takes the next id of a numbered series, by which it can be found later.
-    if state.log_outage_since != 0:
+    if state.log_outage_since == 0:
+        client_ids = [_next_client_id(state.book, planned.order) for planned in planned_orders]
+    else:  # without the log, a stop takes the next id of a numbered series, by which it can be found later
         series = unlogged.series_of_this_executor(instrument, order, state.started_at)
         client_ids = [order.next_unlogged_id(state.book, series)]
         order.series_to_search = [series]
@@ -384,6 +372,24 @@ def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> P
 
     logged_params = [instrument.working_placements[client_id].params for client_id in client_ids]
     return Place(tuple(replace(params, is_repeatable=is_repeatable) for params in logged_params))
+
+
+def _next_client_id(book: str, order: RequestedOrder) -> str:
+    """Return the client order id of an order's next placement. Its count of placements makes that id a new one."""
+    return with_checksum(book, derived_id(order.request.id, "placement", order.placement_count))
+
+
+def _is_repeatable_stop(instrument: TradedInstrument, planned: PlannedOrder) -> bool:
+    """Return whether a planned order is a stop whose duplicate could do no harm, so that its timeout may be short.
+
+    That holds only for its first try, and only if all working placements belong to its own lot and the venue has
+    answered for each.
+    """
+    order = planned.order
+    working = instrument.working_placements.values()
+    is_undisturbed = all(placement.order.lot_id == order.lot_id and placement.status != "sent" for placement in working)
+    is_first_try = order.undelivered_tries == 0
+    return planned.order_type == "stop" and instrument.may_repeat_stop and is_undisturbed and is_first_try
 
 
 def _issue_cancel(state: ExecutorState, placement: TrackedPlacement) -> Cancel:

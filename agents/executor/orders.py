@@ -123,8 +123,13 @@ class RequestedOrder(Struct, eq=False):
 
     @property
     def may_rest(self) -> bool:
-        """Whether this stop may be placed at the venue: it has not triggered, or the price is not past its trigger."""
-        return not self.is_triggered or self.level_reached_at == 0
+        """Whether this stop may be placed at the venue as a stop order.
+
+        A triggered stop closes at market. A stop order still protects the position while that fails, but cannot be
+        placed while the price is past its trigger.
+        """
+        is_price_past_trigger = self.level_reached_at != 0
+        return not (self.is_triggered and is_price_past_trigger)
 
     @property
     def is_market_exit(self) -> bool:

@@ -114,10 +114,15 @@ def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> 
     client_id = placement.params.id
     instrument = state.instruments[placement.params.instrument]
 
-    # Under reduce-only, enough cancels let an exit go ahead of a stop that still rests, so those are sent first.
+    # One cancel is normally enough. Under reduce-only, an exit may go ahead of a stop that has survived `MAX_CANCELS`
+    # cancels, so all of those are sent first.
     enough_cancels = MAX_CANCELS if instrument.is_capped_by_reduce_only else 1
-    is_cancel_answered = placement.cancels_sent >= enough_cancels and (Cancel, client_id) not in state.backoffs
-    return is_cancel_answered and 0 < state.times_throttled(Find, client_id) < URGENT_TRIES
+    has_last_cancel_failed = (Cancel, client_id) in state.backoffs
+    if placement.cancels_sent < enough_cancels or has_last_cancel_failed:
+        return False
+
+    # The lookup has the rate limit to itself for a limited number of tries. Then the cancel is repeated after all.
+    return 0 < state.times_throttled(Find, client_id) < URGENT_TRIES
 
 
 def _is_ready(state: ExecutorState, call: VenueCall) -> bool:

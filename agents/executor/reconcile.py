@@ -161,12 +161,9 @@ def _reconcile_instrument(
 
 def _next_round_delay_ns(state: ExecutorState) -> int:
     """Return how long to wait for the next reconciliation. It comes sooner while something is in doubt."""
-    # Outside spot markets, a stop may be waiting for the holdings to confirm its position.
     instruments = state.instruments.values()
-    for instrument in instruments:
-        needs_confirmation = instrument.market.kind != "spot" and not instrument.is_closable_confirmed
-        if needs_confirmation and instrument.is_reachable and not instrument.is_safe_to_close:
-            return FAST_POLL_NS
+    if any(map(_do_closing_orders_await_holdings, instruments)):
+        return FAST_POLL_NS
 
     # A difference that only one round has found needs a second round to confirm it.
     has_new_mismatch = any(rounds < ROUNDS_TO_CONFIRM for rounds in state.rounds_by_mismatch.values())
@@ -175,6 +172,15 @@ def _next_round_delay_ns(state: ExecutorState) -> int:
         for instrument in instruments
     )
     return POLL_NS if has_new_mismatch or is_holding_in_doubt or state.skipped_instruments else RECONCILE_NS
+
+
+def _do_closing_orders_await_holdings(instrument: TradedInstrument) -> bool:
+    """Return whether stops and exits are held back until the account's holdings have confirmed the position.
+
+    Without that, they might open an opposite position. Spot needs no confirmation: it cannot sell more than is there.
+    """
+    is_unconfirmed = instrument.market.kind != "spot" and not instrument.is_closable_confirmed
+    return is_unconfirmed and instrument.is_reachable and not instrument.is_safe_to_close
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
@@ -279,12 +285,17 @@ def _update_closable_quantity(instrument: TradedInstrument, shortfall: Decimal, 
     no fill can have been missed.
     """
     placements = instrument.working_placements.values()
-    instrument.is_closable_confirmed |= shortfall == ZERO
+    if shortfall == ZERO:  # the whole position is there to be closed
+        instrument.is_closable_confirmed = True
 
-    # A shortfall shrinks at once, except while an entry is open, whose unbooked fill could hide it.
+    # The recorded shortfall, by which stops and exits are cut, grows only after a second finding. It shrinks at once,
+    # except while an entry is open, whose unbooked fill could hide it.
     if all(placement.order.role != "entry" for placement in placements):
         instrument.shortfall = min(instrument.shortfall, shortfall)
-    instrument.is_backed_by_holdings = is_intact and all(placement.is_open_and_booked for placement in placements)
+
+    # The holdings vouch for the position only if no order is in flight, being canceled, or has an unbooked fill.
+    are_orders_settled = all(placement.is_open_and_booked for placement in placements)
+    instrument.is_backed_by_holdings = is_intact and are_orders_settled
 
 
 def _book_owner_transfer(state: ExecutorState, instrument: TradedInstrument, change: Decimal) -> None:
@@ -326,13 +337,11 @@ def _describe_position(
 
 def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield a difference if the account's holding is unexplained, before book and venue have ever agreed."""
-    # At this stage, the owner's holding is what the settings declare.
-    holding = instrument.account_holding
-    undeclared_quantity = abs(holding) - backed_quantity(instrument.owner_holding, holding)
-    book_holding = holding - instrument.owner_holding
-    holds_undeclared_lot = undeclared_quantity >= instrument.market.lot_size
+    # At this stage, the owner's holding is what the settings declare. The account should have no more than that,
+    # and a position in the log must be the difference between the two.
+    book_holding = instrument.account_holding - instrument.owner_holding
     is_position_wrong = instrument.position not in (ZERO, book_holding)
-    is_unexplained = holds_undeclared_lot or is_position_wrong
+    is_unexplained = _holds_more_than_declared(instrument) or is_position_wrong
     if not is_unexplained or not _is_comparable(instrument):
         return
 
@@ -349,6 +358,13 @@ def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueM
         )
     text = f"{subject} holds {plain(instrument.position)}, the venue {plain(book_holding)}"
     yield VenueMismatch("position", instrument.market.instrument, text, advice)
+
+
+def _holds_more_than_declared(instrument: TradedInstrument) -> bool:
+    """Return whether the account holds a tradable quantity that the owner's declared holding does not account for."""
+    holding = instrument.account_holding
+    declared_quantity = backed_quantity(instrument.owner_holding, holding)  # as far as the account really has it
+    return abs(holding) - declared_quantity >= instrument.market.lot_size
 
 
 def _confirm_shortfall(

@@ -196,15 +196,10 @@ class SqliteStore:
             )
             for topic, event in events
         ]
+        statements = _insert_statements(rows)
 
-        # Small rows share a statement, because each statement gives up the interpreter lock. A large row has its own,
-        # because a cached statement keeps a copy of its last values.
-        statements: list[tuple[str, Sequence[object]]] = []
-        for is_large, similar_rows in groupby(rows, _is_large):
-            while chunk := list(islice(similar_rows, 1 if is_large else _MAX_ROWS_PER_INSERT)):
-                values = [value for row in chunk for value in row]
-                statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(chunk)), values))
-        statements += [("DELETE FROM events WHERE slot = ?", [f"{slot}/"]) for slot in deleted]
+        # A slot is `TOPIC/KEY/VENUE`, and the events to delete have no venue.
+        statements += [("DELETE FROM events WHERE slot = ?", [f"{topic_and_key}/"]) for topic_and_key in deleted]
         if inputs_read > 0:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
         if len(statements) > 1:  # a single statement is a transaction by itself
@@ -440,6 +435,20 @@ def _page_query(after: Mapping[str, int]) -> tuple[str, list[object]]:
     """Return the query for a page. SQLite merges the ranges of the index, and stops when the page is full."""
     ranges = " UNION ALL ".join([f"{SELECT} WHERE topic = ? AND position > ?"] * len(after))
     return f"{ranges} ORDER BY position LIMIT {PAGE_ROWS}", [value for pair in after.items() for value in pair]
+
+
+def _insert_statements(rows: Iterable[_NewRow]) -> list[tuple[str, Sequence[object]]]:
+    """Return the SQL statements, each with its values, that insert rows in their order.
+
+    Small rows share a statement, because each statement gives up the interpreter lock. A large row has its own, because
+    a cached statement keeps a copy of its last values.
+    """
+    statements: list[tuple[str, Sequence[object]]] = []
+    for is_large, similar_rows in groupby(rows, _is_large):
+        while chunk := list(islice(similar_rows, 1 if is_large else _MAX_ROWS_PER_INSERT)):
+            values = [value for row in chunk for value in row]
+            statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(chunk)), values))
+    return statements
 
 
 def _is_large(row: _NewRow) -> bool:

@@ -236,11 +236,13 @@ class Incidents:
             if now - began_at < self._grace_ns:
                 continue
             if name in problem_by_incident:
+                # Other books' incidents with the same problem open with it, and must not open again in this loop.
                 for opened in self._open_with_duplicates(name, problem_by_incident, now):
                     del problem_by_incident[opened]
             elif name in open_incidents:
                 self._outbox.resolve(name, began_at)
 
+        # Only the changes that still wait are kept. The others have just been reported.
         self._grace_began_at = {
             name: began_at for name, began_at in self._grace_began_at.items() if now - began_at < self._grace_ns
         }

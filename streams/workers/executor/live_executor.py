@@ -232,11 +232,14 @@ class Executing(WorkerService):
             if reason := disagreement(self._book, self._venue_name, registry):
                 raise BookError(reason)
 
-            # The watchdog ends a hung process. The standby places stops while this thread waits for the log. "Pushes"
-            # are the venue's announcements of fills, and "wind-down" has the standby prepare for the shutdown.
+            # The watchdog ends a hung process. It is not in `threads`, whose end would set `stopping` and wait for it.
             Threads().start("watchdog", Probe(self._exit_if_hung, 1).run, stopping)
+
+            # The standby places stops while this thread waits for the log. Pushes are the venue's news of fills.
             threads.start("standby", partial(self._standby.supervised, self._health))
             threads.start("pushes", partial(self._venue.listen, self._standby.venue_lock))
+
+            # This one waits for `stopping`, and then has the standby prepare for the shutdown.
             wind_down_thread = Threads()
             wind_down_thread.start("wind-down", self._wind_down_standby, stopping)
 
@@ -338,7 +341,10 @@ class Executing(WorkerService):
         self._report(fenced_log, "stopped; only orders that rest at the venue protect its positions")
 
     def _apply_running_settings(self, driver: Driver) -> None:
-        """Take from the running book what makes the executor more careful, and nothing else."""
+        """Apply those of the running book's settings that make the executor more careful than its own book file does.
+
+        Entries are banned while the two disagree, and of two limits of the account, the tighter one counts.
+        """
         driver.state.entry_ban = disagreement(self._book, self._venue_name, self._registry)
         file_account = self._book.accounts[self._venue_name]
         driver.state.account = file_account.tightened(self._running_book().accounts.get(self._venue_name, file_account))
@@ -348,7 +354,8 @@ class Executing(WorkerService):
         running_calendars = _calendars_by_id(self._running_book())
         for instrument_id, instrument in driver.state.instruments.items():
             calendar = running_calendars.get(instrument_id)
-            instrument.calendar = calendar if calendar is file_calendars.get(instrument_id) else None
+            has_same_hours = calendar is file_calendars.get(instrument_id)  # equal hours share one cached calendar
+            instrument.calendar = calendar if has_same_hours else None
 
     def _running_book(self) -> Book:
         """Return the book's settings in the log, which commands may have changed; the file's if the log has none."""

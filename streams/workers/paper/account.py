@@ -143,13 +143,14 @@ class PaperBook:
         """Market events up to `seq` that the exchange has not seen yet, because no order needs them."""
         self._rows_shown_early = 0
         """The number of market events that the exchange has seen before the journal had them."""
-        self._produced_ids: set[str] = set()
-        self._ended_orders: set[str] = set()
+        self._published_ids: set[str] = set()
+        """Answers that were published before a restart, and that the exchange has not generated again since."""
+        self._orders_with_published_end: set[str] = set()
         """Orders whose last answer was already produced, and has not been generated again since."""
         self.unbooked: dict[str, int] = {}
         """Checksums of the exchange's answers that the journal has not shown yet, by id."""
-        self._knows_unbooked = True
-        """An older version's state lacks the answers that were on their way. They precede the first known one."""
+        self._has_all_checksums = True
+        """Whether `unbooked` is complete. An older version's snapshot lacks the answers that were on their way."""
         self.has_diverged = False
         """Whether the journal has shown an answer that the exchange did not give, so that the book differs from it."""
 
@@ -159,6 +160,10 @@ class PaperBook:
         self._exchange = SimulatedExchange(book)
         if old_exchange is not None:
             self._exchange.restore(old_exchange.snapshot())
+        self._store_settings(book)
+
+    def _store_settings(self, book: Book) -> None:
+        """Keep what the account itself needs of a book's settings. The exchange is not touched."""
         self._settings = settings_of(book)
         self._has_accounts = bool(book.accounts)
         self._instrument_ids = tuple(instrument.id for instrument in book.instruments)
@@ -359,24 +364,30 @@ class PaperBook:
             self._commanded_at = 0
 
     def _apply_record(self, record: Event) -> None:
-        """Run the exchange up to a record that is not market data.
-
-        A funding rate is then charged. A fill or other answer is compared with the one that this exchange gave, whose
-        checksum waits in `unbooked` until the journal shows it.
-        """
+        """Run the exchange up to a record that is not market data. Then charge a funding rate, or check an answer."""
         self._show_unseen_rows()
         self._run_exchange_until(record.observed_at)
 
         if type(record) is FundingSettled:
             self._queue_answers(self.exchange.on_funding(record))
         elif isinstance(record, Answer) and not self._has_real_executor:
-            # An older version saved no checksums, so checking begins at the first answer that has one.
-            if record.id in self.unbooked:
-                self._knows_unbooked = True
+            self._check_booked_answer(record)
 
-            # If the book has booked an answer that this exchange did not give, their positions may differ.
-            if self._knows_unbooked and self.unbooked.pop(record.id, None) != _checksum(record):
-                self.has_diverged = True
+    def _check_booked_answer(self, answer: Answer) -> None:
+        """Set `has_diverged` if the journal has a fill or another answer that this exchange did not give.
+
+        The book's positions may then differ from the exchange's. `unbooked` has the checksum of each answer that the
+        exchange gave, until the journal shows it.
+        """
+        # An older version saved no checksums, so after an upgrade, checking begins at the first answer that has one.
+        if answer.id in self.unbooked:
+            self._has_all_checksums = True
+        if not self._has_all_checksums:
+            return
+
+        expected_checksum = self.unbooked.pop(answer.id, None)
+        if expected_checksum != _checksum(answer):
+            self.has_diverged = True
 
     def _apply_settings_answer(self, seq: int) -> None:
         """Switch to the settings that journal record `seq` asks for, unless the desk has refused them."""
@@ -473,16 +484,20 @@ class PaperBook:
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 
     def _claim_answer(self, answer: Answer) -> bool:
-        """Return True if an answer still has to be published. If it already was, tick it off and return False."""
-        if answer.id in self._produced_ids:
-            self._produced_ids.remove(answer.id)
+        """Return whether a fill or another answer of the exchange still has to be published.
+
+        After a restart, the exchange generates answers again that were published before. Each comes only once more,
+        so this removes it from those that are still expected.
+        """
+        if answer.id in self._published_ids:
+            self._published_ids.remove(answer.id)
             if isinstance(answer, OrderAnswer) and ends_order(answer):
-                self._ended_orders.discard(answer.order)
+                self._orders_with_published_end.discard(answer.order)
             return False
 
-        # An order whose end was published is never answered again, even if it would trade differently now: a lost
-        # order that is derived again does not carry its original delay.
-        return isinstance(answer, FundingPaid) or answer.order not in self._ended_orders
+        # An order whose end was published gets no new answers, although it may trade differently the second time: if
+        # Kafka has lost it, it is derived from the journal again, without its original delay.
+        return isinstance(answer, FundingPaid) or answer.order not in self._orders_with_published_end
 
     # Outputs
 
@@ -536,8 +551,8 @@ class PaperBook:
         """Register the fills and other order events published since the snapshot, so that they are not repeated."""
         for answer in produced:
             self._detect_own_executor(answer)
-        self._produced_ids.update(answer.id for answer in produced)
-        self._ended_orders.update(
+        self._published_ids.update(answer.id for answer in produced)
+        self._orders_with_published_end.update(
             answer.order for answer in produced if isinstance(answer, OrderAnswer) and ends_order(answer)
         )
 
@@ -584,12 +599,12 @@ class PaperBook:
             desk_seq=self._desk_seq,
             desk_orders=self._desk_order_count,
             held=[encode(answer) for _, _, answer in sorted(self._pending_answers, key=itemgetter(0, 1))],
-            produced=sorted(self._produced_ids),
-            ended=sorted(self._ended_orders),
+            produced=sorted(self._published_ids),
+            ended=sorted(self._orders_with_published_end),
             commanded_at=self._commanded_at,
             has_own_executor=self.has_own_executor,
             unbooked=dict(sorted(self.unbooked.items())),
-            knows_unbooked=self._knows_unbooked,
+            knows_unbooked=self._has_all_checksums,
             offsets=self.resume_offsets(next_offsets),
         )
 
@@ -610,10 +625,8 @@ class PaperBook:
         except msgspec.MsgspecError, BookError, ValueError, zlib.error:
             return False
 
-        self._exchange = None  # so that the new settings take over no old state
-        self._apply_settings(book)
         self._exchange = exchange
-
+        self._store_settings(book)
         self.seq = saved.seq
         self.now = saved.observed_at
         self.orders = state.orders
@@ -625,9 +638,9 @@ class PaperBook:
 
         # An older version saved no checksums.
         self.unbooked = state.unbooked or {answer.id: _checksum(answer) for _, _, answer in self._pending_answers}
-        self._knows_unbooked = state.knows_unbooked
-        self._produced_ids = set(state.produced)
-        self._ended_orders = set(state.ended)
+        self._has_all_checksums = state.knows_unbooked
+        self._published_ids = set(state.produced)
+        self._orders_with_published_end = set(state.ended)
         self.offsets = state.offsets
         self._commanded_at = state.commanded_at
         self.has_own_executor = state.has_own_executor

@@ -5,7 +5,7 @@ history it came from, so its cash and positions are right. Its resting stops and
 other orders are canceled, after which it requests the exits that it still needs.
 """
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from msgspec.structs import replace
 
@@ -42,28 +42,22 @@ def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: in
     book = desk.book
     state = _exchange_without_orders(desk, now)
 
-    # The orders that the desk does not know are canceled, and so are its own unless they can rest again.
-    clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
+    # The exchange knows the ids of all of the desk's orders. Any other open order is canceled.
     instrument_by_canceled_order = {id: request.instrument for id, request in requests.items() if id not in state.known}
+
+    # The desk's orders are canceled too, unless they can rest again.
+    clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
     for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
         for id, order in (instrument.orders.working | instrument.orders.protective).items():
-            trigger_price = order.level and order.level.price  # unlike the request, it has followed any split
-            protects_open_lot = order.protects in venue_position.lots
-            was_resting = order.is_accepted and not order.is_canceling
-            if id in requests and trigger_price and protects_open_lot and was_resting:
-                request = replace(
-                    requests[id],
-                    quantity=order.open_quantity,
-                    trigger_price=trigger_price,
-                    trigger_distance=None,
-                    trigger_pct=None,
-                )
-                Listing(instrument.index, clearing).accept(request, request.observed_at)
-
-                # This counter goes into the ids of the order's later events, which must differ from its earlier ones.
-                venue_position.orders[id].answers = now
-            else:
+            request = _request_to_rest_again(order, requests.get(id), venue_position.lots)
+            if request is None:
                 instrument_by_canceled_order[id] = instrument.name
+                continue
+            matcher = Listing(instrument.index, clearing)  # it keeps one instrument's open orders in `state`
+            matcher.accept(request, request.observed_at)
+
+            # The order's count of events goes into the ids of its later ones, which must differ from the earlier ones.
+            venue_position.orders[id].answers = now
 
     cancels = [
         derived_event(
@@ -81,6 +75,25 @@ def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: in
         for id, instrument_id in instrument_by_canceled_order.items()
     ]
     return pack(state), cancels
+
+
+def _request_to_rest_again(
+    order: Order, request: OrderRequested | None, open_lot_ids: Container[str]
+) -> OrderRequested | None:
+    """Return the request that places a resting stop or take-profit again, at its present quantity and trigger.
+
+    Return None for any other order, and for one whose lot is closed or whose original `request` is missing.
+    """
+    trigger_price = order.level and order.level.price  # unlike the request, it has followed any split
+    if request is None or not trigger_price:
+        return None
+
+    was_resting = order.is_accepted and not order.is_canceling
+    if not was_resting or order.protects not in open_lot_ids:
+        return None
+    return replace(
+        request, quantity=order.open_quantity, trigger_price=trigger_price, trigger_distance=None, trigger_pct=None
+    )
 
 
 def _exchange_without_orders(desk: Desk, now: int) -> ExchangeState:

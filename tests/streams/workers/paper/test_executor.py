@@ -142,7 +142,7 @@ def test_a_completed_order_is_not_filled_again(history: History) -> None:
     ]
     again = PaperBook(history.book.name, history.book)
     assert again.restore(decode_trusted(encode(book.saved(Offsets()))))  # type: ignore[arg-type]
-    assert again._ended_orders == set(ends)
+    assert again._orders_with_published_end == set(ends)
 
 
 def test_releases_each_answer_once_and_not_early(history: History) -> None:

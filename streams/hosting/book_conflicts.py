@@ -73,6 +73,9 @@ def is_taken_by_live_book(name: str) -> bool:
         return bool(kafka_notes(name))
     with closing(embedded.store):
         registry = loaded_registry(embedded)
+
+    # Accounts count whether the book's present settings have them, or the file it was started from. The registry keeps
+    # that file even for a retired book.
     return any(book.accounts for book in (*registry.books, *registry.files.values()))
 
 

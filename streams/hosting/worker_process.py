@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from logging import getLogger
-from operator import attrgetter
 from typing import Any, Literal
 
 from quorum.runtime.garbage_collection import freeze
@@ -99,6 +98,11 @@ def _repeatable_groups(roles: Sequence[Role]) -> list[tuple[Role, ...]]:
     return [group for group in _role_groups(roles) if "desk" in group or "strategy" in group]
 
 
+def _asks_models(book: Book) -> bool:
+    """Return whether a book asks any model, and so needs the gateway."""
+    return bool(book.asked)
+
+
 def run_roles(kafka: Kafka, roles: Sequence[Role], health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
     """Run some roles in a child process. `options` are those of `Worker`."""
     tune_interpreter()
@@ -153,7 +157,7 @@ class Worker:
         factories: dict[Role, Callable[[], WorkerService]] = {
             "sequencer": partial(membership, "sequencer", JOURNAL, self._sequencer),
             "executor": partial(membership, "executor", ORDERS, executor, is_needed=self._has_paper_book),
-            "gateway": partial(ServiceForBooks, self._registry, attrgetter("asked"), self._gateway),
+            "gateway": partial(ServiceForBooks, self._registry, _asks_models, self._gateway),
         }
         if "sequencer" not in self._roles:  # otherwise the strategies run beside their sequencers
             factories["strategy"] = partial(StrategyService, self._kafka, self._name, self._clock)

@@ -137,7 +137,10 @@ class RehearsalSequencer(WorkerService):
     def __init__(
         self, kafka: Kafka, strategy: RehearsalStrategy, source: Archive, *, on_progress: Callable[[int, int], None]
     ) -> None:
-        """`on_progress` receives the archive's time, in ns, and the number of records so far."""
+        """Prepare to journal the archive `source` for the book of `strategy`.
+
+        `on_progress` receives the archive's time, in ns, and the number of records so far.
+        """
         self._strategy = strategy
         book = strategy.desk.book
         self._kafka = kafka
@@ -153,27 +156,36 @@ class RehearsalSequencer(WorkerService):
         self._archive_inputs = self._merged_inputs(source)
         self._prices_end = NEVER
         """Time of the archive's last price, once that has been read."""
-        self._published_count = self._next_ordinal = 0
+        self._published_count = 0
+        self._next_ordinal = 0
+        """The number in the archive of the next input to journal."""
         self._inputs_by_ordinal: dict[int, Event | None] = {}
         """The inputs that Kafka has returned, by their number in the archive. A refused one is None."""
         self._answers: list[Answer] = []
-        """A heap."""
+        """A heap of the answers that wait to be journaled."""
         self._question_ids: set[str] = set()
         self._request_numbers: dict[str, int] = {}
         """By the id of a request to one voter: its number in the order of asking."""
         self._verdicts: list[ModelEvent] = []
         """Verdicts received since the last step."""
-        self._answered_count = self._fill_count = self._risk_answer_count = self._ticked_at = 0
+        self._verdict_count = self._fill_count = self._risk_answer_count = 0
+        """How many answers of each kind have been added to `_answers` so far."""
+        self._last_clock_event_at = 0
+
+        # Until the desk and the executor report, a placeholder says that they have processed nothing.
         self._desk_progress = self._executor_progress = JournalProcessed(
             id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN
         )
+
         self._notice_count = 0
+        """How many time notices the executor has been sent."""
         self._last_notice_id = ""
         self._is_next_input_announced = False
         """Whether the next input has been shown to the executor."""
-        self._mark_ns = book.mark_every_min * NS_PER_MIN
+        self._equity_mark_interval_ns = book.mark_every_min * NS_PER_MIN
         self._has_begun = self._is_archive_read = False
         self._may_run_until = NEVER
+        """The archive's time up to which `pacer`, which keeps the speed that the user has set, needs no more sleep."""
         self.pacer: WallPacer | None = None
         self.done = threading.Event()
         """Set when the archive is finished."""
@@ -207,19 +219,19 @@ class RehearsalSequencer(WorkerService):
         # Verdicts arrive in any order. At equal times, they are journaled in the order of their questions.
         for verdict in self._verdicts:
             heappush(self._answers, Answer(_position(verdict), self._request_numbers[verdict.request_id], verdict))
-        self._answered_count += len(self._verdicts)
+        self._verdict_count += len(self._verdicts)
         self._verdicts.clear()
 
-        if self._has_moment_ended():
+        if self._is_strategy_due_for_bars():
             self._ask_strategy(self._journal.last_times[self._name])
         else:
             self._journal_next_event()
         self._on_progress(self._journal.last_times[self._name], self._journal.seqs[self._name])
 
-    def _has_moment_ended(self) -> bool:
-        """Return whether bars have closed, and no more market data of their time follows."""
+    def _is_strategy_due_for_bars(self) -> bool:
+        """Return whether closed bars wait for the strategy, and no more market data of their time follows."""
         next_input = self._next_input()
-        if not self._strategy.closed:
+        if not self._strategy.unseen_bars:
             return False
         present = Position(self._journal.last_times[self._name], MARKET_RANK)
         return next_input is None or _position(next_input) > present
@@ -298,8 +310,8 @@ class RehearsalSequencer(WorkerService):
 
     def _last_mark_at(self) -> int:
         """Return how far the clock runs: to the first equity mark at or after the last price."""
-        mark_count = -(-self._prices_end // self._mark_ns)  # a division that rounds up
-        return mark_count * self._mark_ns
+        mark_count = -(-self._prices_end // self._equity_mark_interval_ns)  # a division that rounds up
+        return mark_count * self._equity_mark_interval_ns
 
     def _next_input(self) -> Event | None:
         """Drop the refused inputs that come next, and return the first other one; None if Kafka has returned none."""
@@ -328,11 +340,13 @@ class RehearsalSequencer(WorkerService):
         journal = self._journal
         name = self._name
         records = [journal.next_record(event, name) for event in events]
-        if clock_at == self._ticked_at:  # a further decision at the same time needs a clock event with another id
+
+        # A further decision at the same time needs a clock event with another id.
+        if clock_at == self._last_clock_event_at:
             journal.end_moment(name, records)
         elif clock_at is not None:
             records.append(journal.next_record(journal.clock_event(name, clock_at), name))
-            self._ticked_at = clock_at
+            self._last_clock_event_at = clock_at
         journal.write(records, self._refused)
         self._refused.clear()
 
@@ -395,7 +409,7 @@ class RehearsalSequencer(WorkerService):
 
         # The desk reports how many questions it has asked. The executor's `orders` counts its fills and other answers.
         has_all_questions = len(self._question_ids) == desk.requests
-        has_all_verdicts = len(self._request_numbers) == self._answered_count + len(self._verdicts)
+        has_all_verdicts = len(self._request_numbers) == self._verdict_count + len(self._verdicts)
         has_all_fills = self._fill_count == executor.orders
         return has_all_questions and has_all_verdicts and has_all_fills
 

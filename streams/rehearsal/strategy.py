@@ -22,7 +22,7 @@ class RehearsalStrategy:
         """Load the book's files. Raises BookError if one does not fit the book."""
         self.desk = new_desk(book)
         self.host = CodeHost(self.desk)
-        self.closed: Closed = []
+        self.unseen_bars: Closed = []
         """The bars of the present moment, which the strategy has yet to see."""
 
     def follow(self, record: Event) -> Iterable[Event]:
@@ -33,11 +33,11 @@ class RehearsalStrategy:
         events = step(self.desk, record)
         if type(record) not in MARKET_EVENTS:
             return self.host.follow(record, events)
-        self.closed += [(self.desk.instruments[record.key], bar) for bar in self.desk.closed_bars]
+        self.unseen_bars += [(self.desk.instruments[record.key], bar) for bar in self.desk.closed_bars]
         return ()
 
     def answer(self, now: int, journal: Journal) -> None:
         """Run the strategy on the bars that have closed since the last call, and pass its targets to `journal`."""
-        closed = self.closed
-        self.closed = []
-        self.host.answer(closed, now, journal)
+        bars = self.unseen_bars
+        self.unseen_bars = []
+        self.host.answer(bars, now, journal)

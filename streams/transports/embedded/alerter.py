@@ -8,13 +8,13 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import Cursor
 from quorum.streams.workers.alerts.alerting import (
+    EQUITY_LOOKBACK_NS,
     FIRST_SCAN_NS,
-    MARKS_NS,
     NOTICES,
     POLL_S,
     PORTFOLIO,
-    READ,
-    SCANNED,
+    REPORTED_TOPICS,
+    WATCHED_TOPICS,
     Alerting,
 )
 from quorum.streams.workers.alerts.delivery import Dispatch
@@ -45,14 +45,15 @@ class EmbeddedAlerter(Alerting):
 
         # Rows up to a topic's scanned position are history, and cause no notice. The outbox has the positions that the
         # last run reached. A first run reports what has happened within `FIRST_SCAN_NS`.
-        first_run_positions = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED}
+        first_run_positions = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in REPORTED_TOPICS}
         scanned_positions = first_run_positions | outbox.offsets
 
-        # The other topics are read from their beginning, except the journal, of which only new records matter. Equity
-        # marks are read from further back than they are reported, to measure recent losses.
-        start_positions = dict.fromkeys(READ, 0) | scanned_positions
+        # Topics that only show the state of books and workers are read from their beginning. Of the journal, only new
+        # records matter. Equity marks are read from further back than they are reported, to measure recent losses.
+        start_positions = dict.fromkeys(WATCHED_TOPICS, 0) | scanned_positions
         start_positions[JOURNAL] = store.position_before(JOURNAL)
-        start_positions[PORTFOLIO] = min(scanned_positions[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
+        lookback_position = store.position_before(PORTFOLIO, now - EQUITY_LOOKBACK_NS)
+        start_positions[PORTFOLIO] = min(scanned_positions[PORTFOLIO], lookback_position)
         cursor = Cursor(store, start_positions)
 
         while True:
@@ -60,8 +61,8 @@ class EmbeddedAlerter(Alerting):
                 if row.topic == JOURNAL:
                     self._conditions.on_journal(row.value, row.written_at)
                 else:
-                    is_new = row.topic in SCANNED and row.position > scanned_positions[row.topic]
+                    is_new = row.topic in REPORTED_TOPICS and row.position > scanned_positions[row.topic]
                     self._on_event(store.event(row), outbox, is_new=is_new)
-            self._offsets = {topic: cursor.after[topic] for topic in SCANNED}
+            self._offsets = {topic: cursor.after[topic] for topic in REPORTED_TOPICS}
             yield True
             time.sleep(POLL_S)

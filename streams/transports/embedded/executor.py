@@ -112,7 +112,10 @@ class DriverLog:
         return state
 
     def read(self) -> list[Event]:
-        """Return the events that were stored since the last read, with all orders before all of the venue's answers."""
+        """Return the events that were stored since the last read, with all orders before all of the venue's answers.
+
+        An answer can be applied to the executor's state only after the order that it concerns.
+        """
         rows = sorted(chain.from_iterable(self._cursor.catch_up()), key=lambda row: row.topic == FILLS)
         return list(map(self._store.event, rows))
 

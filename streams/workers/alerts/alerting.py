@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 NOTICES = TOPIC_OF[NoticeQueued]
 PORTFOLIO = TOPIC_OF[EquityMarked]
-SCANNED = ("alerts", "risk-decisions", PORTFOLIO)
+REPORTED_TOPICS = ("alerts", "risk-decisions", PORTFOLIO)
 """Topics whose events are reported. A new worker continues where the last one stopped."""
 FIRST_SCAN_NS = 60 * NS_PER_MIN
 """How far back, in ns, to look for events to report when no alerts worker has run before."""
@@ -51,9 +51,10 @@ LISTENER_END_S = 1.0
 
 It does not wait for a long poll to end, because Telegram delivers those messages to the next worker.
 """
-MARKS_NS = LOSS_WINDOW_NS + 60 * NS_PER_MIN
+EQUITY_LOOKBACK_NS = LOSS_WINDOW_NS + 60 * NS_PER_MIN
 """How far every worker reads `portfolio` back, to measure losses."""
-READ = (*SCANNED, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
+WATCHED_TOPICS = (*REPORTED_TOPICS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
+"""All topics that the role reads: the reported ones, and those that show the state of books and workers."""
 log = getLogger("quorum.alerts")
 
 
@@ -65,7 +66,7 @@ class Alerting(WorkerService):
         self._dispatch = dispatch
         self._conditions = ConditionWatch(dispatch.routes.loss_pct)
         self._offsets: dict[str, int] = {}
-        """How far `SCANNED` has been read. It is saved with the notices."""
+        """How far `REPORTED_TOPICS` has been read. It is saved with the notices."""
         self._new_fills_by_book: dict[str, list[PositionChanged]] = {}
         """By book: the fills of this turn, whose reasons are looked up together."""
         self._next_heartbeat_s = 0.0
@@ -77,7 +78,7 @@ class Alerting(WorkerService):
 
     @abstractmethod
     def _scan(self, outbox: Outbox) -> Generator[bool]:
-        """Read the topics in `READ` for `POLL_S` at a time, and yield whether their ends have been reached."""
+        """Read `WATCHED_TOPICS` for `POLL_S` at a time, and yield whether their ends have been reached."""
 
     def _transport_problems(self, open_incidents: dict[str, NoticeQueued]) -> Iterable[OpenProblem]:
         """Return the problems that only this kind of event log can have, such as a role without workers on Kafka."""
@@ -153,7 +154,7 @@ class Alerting(WorkerService):
     def _on_event(self, event: Event, outbox: Outbox, *, is_new: bool) -> None:
         """Update the watched conditions with an event, and queue a notice of it if one is called for.
 
-        `is_new` says that the event is on a topic of `SCANNED`, and that no worker has scanned it before.
+        `is_new` says that the event is on a topic of `REPORTED_TOPICS`, and that no worker has scanned it before.
         """
         self._conditions.on_event(event)
         if not is_new:

@@ -33,13 +33,13 @@ from quorum.streams.transports.kafka.topic_rules import explain_unsafe_settings
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
 from quorum.streams.workers.alerts.alerting import (
+    EQUITY_LOOKBACK_NS,
     FIRST_SCAN_NS,
-    MARKS_NS,
     NOTICES,
     POLL_S,
     PORTFOLIO,
-    READ,
-    SCANNED,
+    REPORTED_TOPICS,
+    WATCHED_TOPICS,
     Alerting,
     Sentinel,
 )
@@ -48,7 +48,7 @@ from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox
 
 LAKE_S = 30.0
-_READ_PARTITIONS = partitions_of(READ)
+_READ_PARTITIONS = partitions_of(WATCHED_TOPICS)
 LAKE_INCIDENT = "lake"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")
@@ -61,7 +61,7 @@ def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -
 
 def kafka_sentinel(kafka: Kafka, dispatch: Dispatch) -> Sentinel:
     """Return the service that sends an alert when the Kafka cluster or one of its topics is unreachable."""
-    return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, ORDERS, *READ)), dispatch)
+    return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, ORDERS, *WATCHED_TOPICS)), dispatch)
 
 
 class Alerter(Alerting):
@@ -120,10 +120,10 @@ class Alerter(Alerting):
         # The settings of all books are needed. Of journals, progress and executors, only the present counts.
         starts = {(topic, number): 0 if topic == BOOKS else end for (topic, number), end in end_offsets.items()}
 
-        # A scanned topic continues at its saved offset. If that lies beyond the end, the topic was deleted or restored,
+        # A reported topic continues at its saved offset. If that lies beyond the end, it was deleted or restored,
         # and is read again as far back as the outbox recognizes repeats. Without a saved offset, no worker has scanned
         # it before, and only the last `FIRST_SCAN_NS` are reported.
-        keys = {(topic, number): f"{topic}/{number}" for topic, number in partitions_of(SCANNED)}
+        keys = {(topic, number): f"{topic}/{number}" for topic, number in partitions_of(REPORTED_TOPICS)}
         fallback_times_ms = {
             partition: (now - (KEEP_NS if key in saved_offsets else FIRST_SCAN_NS)) // NS_PER_MS
             for partition, key in keys.items()
@@ -135,7 +135,7 @@ class Alerter(Alerting):
             self._offsets[key] = starts[partition]
 
         # Measuring losses takes a day of equity samples, even if they have been scanned before.
-        equity_times_ms = dict.fromkeys(partitions_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS)
+        equity_times_ms = dict.fromkeys(partitions_of([PORTFOLIO]), (now - EQUITY_LOOKBACK_NS) // NS_PER_MS)
         for partition, offset in reader.offsets_at(equity_times_ms).items():
             starts[partition] = min(offset, starts[partition])
         return starts
@@ -148,7 +148,7 @@ class Alerter(Alerting):
         elif event := read_trusted(message, Event):
             partition_key = f"{topic}/{message.partition()}"
             offset = message.offset() or 0
-            is_new = topic in SCANNED and offset >= self._offsets[partition_key]
+            is_new = topic in REPORTED_TOPICS and offset >= self._offsets[partition_key]
             if is_new:
                 self._offsets[partition_key] = offset + 1
             self._on_event(event, outbox, is_new=is_new)

@@ -171,11 +171,13 @@ class ConcurrentCalls:
         """
         self._ready_verdicts.append(verdict)
 
-        # A request that waited behind a trial call had less time, so its failure is not the provider's fault.
+        # After a pause, an open breaker lets one trial call through while the others wait. A request from before the
+        # breaker closed again had less time for its call, so its failure is not the provider's fault.
         limits = model.limits
         if not worked and any(request.observed_at < circuit.closed_at for circuit in limits.circuits):
             worked = None
 
+        # One breaker counts the provider's outages. The other counts replies that cost money but are unusable.
         why = ""
         if isinstance(verdict, VerdictFailed):
             why = verdict.detail or verdict.reason

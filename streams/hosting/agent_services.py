@@ -56,8 +56,9 @@ class DeskService(FaustService):
             partition = self._role.partitions.get(number)
             if partition is None:
                 continue
-            for book, value in partition.books_without_prices.copy().items():  # the desk's thread changes the original
-                descriptions.append(f"{book}: {describe_missing_prices(value)}")
+            valuations = partition.books_without_prices.copy()  # the desk's thread changes the original
+            for book, valuation in valuations.items():
+                descriptions.append(f"{book}: {describe_missing_prices(valuation)}")
         return "; ".join(descriptions)
 
     def restart(self, reason: str) -> None:

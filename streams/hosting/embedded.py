@@ -89,7 +89,7 @@ class EmbeddedProcess(Process):
 
         # The check has to pass only once. Trying it now refuses an unsafe key before anything starts.
         check_safety = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))
-        outage_during(check_safety)
+        outage_during(check_safety)  # only logs an outage of the venue, and raises any other failure
 
         executor = partial(
             EmbeddedVenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check_safety

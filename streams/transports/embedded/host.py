@@ -351,17 +351,12 @@ class EmbeddedRunner(WorkerService):
         now = self._clock()
         records, dead_letters = self._sequence(sorted(inputs, key=attrgetter("timestamp_ms")), now)
 
-        # 2. A clock event follows each second, and when the desk's deadline has come. It makes the desk decide, so it
-        # waits until no older inputs are left.
+        # 2. Run the desk. A clock event makes it decide, so that waits until no older inputs are left.
         has_backlog = max(len(input_rows), len(inbox_records)) == PAGE_ROWS  # a full page means that more may wait
-        last_record_at = self._numbering.last_times.get(self._book_name, 0)
-        has_new_deadline_passed = last_record_at < self.trading.desk.due <= now
         if has_backlog:
             self.inbox.wake.set()
-        elif now >= self._next_clock_event_at or has_new_deadline_passed:
-            self._next_clock_event_at = now - now % TICK_NS + TICK_NS
-            if self._settings:
-                self._numbering.append_clock(self._book_name, now, records)
+        else:
+            self._append_clock_event_if_due(records, now)
         to_store = self._process_records(records, dead_letters, now)
 
         # 3. The strategy is asked at once, so that its answer and the order share the bar's commit.
@@ -390,15 +385,29 @@ class EmbeddedRunner(WorkerService):
         self._uncommitted.add(to_store, inputs, len(inbox_records), input_rows)
 
         # 6. Commit. A turn on which nobody acts may leave that to a later one, so that the disk is free for an order.
-        desk = self.trading.desk
-        is_urgent = needs_answer or desk.failure or desk.awaits_strategy
-        can_wait = all(topic in _NON_URGENT_TOPICS for topic, _ in to_store) and not is_urgent
-        if may_hold and can_wait and not self.inbox.is_awaited:  # a sender may be waiting for its input's commit
+        if may_hold and not needs_answer and self._can_commit_wait(to_store):
             return
         self._commit(now)
         self._apply_settings_to_intake()
         self._sequencer_meter.wrote(self._numbering.seqs, dead_letters)
         self._desk_meter.sent(self._steady_clock())
+
+    def _append_clock_event_if_due(self, records: list[Event], now: int) -> None:
+        """Add a clock event to a turn's journal `records` once a second, and when the desk's deadline has come."""
+        last_record_at = self._numbering.last_times.get(self._book_name, 0)
+        has_new_deadline_passed = last_record_at < self.trading.desk.due <= now
+        if now >= self._next_clock_event_at or has_new_deadline_passed:
+            self._next_clock_event_at = now - now % TICK_NS + TICK_NS
+            if self._settings:  # the book has started
+                self._numbering.append_clock(self._book_name, now, records)
+
+    def _can_commit_wait(self, to_store: EventsWithTopics) -> bool:
+        """Return whether a turn's output may be committed later, because nobody has to act on it or waits for it."""
+        desk = self.trading.desk
+        if desk.failure or desk.awaits_strategy:
+            return False
+        is_all_routine = all(topic in _NON_URGENT_TOPICS for topic, _ in to_store)
+        return is_all_routine and not self.inbox.is_awaited  # a sender may be waiting for its input's commit
 
     def _process_records(
         self, records: Sequence[Event], dead_letters: Iterable[RecordRefused], now: int
@@ -499,6 +508,8 @@ class EmbeddedRunner(WorkerService):
         """Have the intake accept the inputs that the book's present settings read, if those settings have changed."""
         running = self.trading.desk.running
         settings = running.desk.book if running.desk else None
+
+        # Without settings it is done each time, because the book takes commands as soon as its journal has begun.
         if settings is None or settings is not self._settings:
             self._settings = settings
             self._intake.running_books = [settings] if settings else []

@@ -167,14 +167,7 @@ class ParquetTier:
     def prune(self) -> Iterator[None]:
         """Delete the archived rows from SQLite, and yield after each transaction. SQLite reuses their room."""
         for topic, archived_end in self.ends().items():
-            # Each stream of market data or texts keeps its newest page, however old: its feed continues from there.
-            sql = "SELECT DISTINCT stream FROM events WHERE stream NOT NULL"
-            streams = self._database.query(sql) if topic == JOURNAL else ()
-            last_deletable = {
-                stream: self._nth_newest_position("stream", stream, PAGE_ROWS)
-                for (stream,) in streams
-                if is_market_or_text_stream(stream)
-            }
+            last_deletable_by_stream = self._last_deletable_by_stream() if topic == JOURNAL else {}
 
             # The transactions are small, because the desk's commits wait for them.
             sql = "SELECT position, stream FROM events WHERE topic = ? AND position > ? AND position <= ?"
@@ -183,13 +176,29 @@ class ParquetTier:
             while rows := self._database.query(sql, topic, after, archived_end, PRUNED_ROWS):
                 after, _ = rows[-1]
                 positions = [
-                    position for position, stream in rows if position <= last_deletable.get(stream, archived_end)
+                    position
+                    for position, stream in rows
+                    if position <= last_deletable_by_stream.get(stream, archived_end)
                 ]
                 self._database.change(
                     "DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(positions)
                 )
-                self._database.query("PRAGMA wal_checkpoint(PASSIVE)")  # or one of the desk's commits would have to
+
+                # Otherwise one of the desk's commits would have to write these deletions back from SQLite's WAL.
+                self._database.query("PRAGMA wal_checkpoint(PASSIVE)")
                 yield
+
+    def _last_deletable_by_stream(self) -> dict[str, int]:
+        """Return, for each stream of market data or texts, the position up to which its rows may leave SQLite.
+
+        Each keeps its newest `PAGE_ROWS` rows, however old they are, because its feed continues from there.
+        """
+        streams = self._database.query("SELECT DISTINCT stream FROM events WHERE stream NOT NULL")
+        return {
+            stream: self._nth_newest_position("stream", stream, PAGE_ROWS)
+            for (stream,) in streams
+            if is_market_or_text_stream(stream)
+        }
 
     def _nth_newest_position(self, column: str, name: str, skipped: int, last: int = LAST_POSITION) -> int:
         """Return the position of a topic's or a stream's newest row up to `last`, not counting the `skipped` newest.

@@ -46,32 +46,12 @@ class Signer:
         """
         records = _without_repeats(filter(self._is_of_this_venue, fills))
         authentic_indexes = {index for index, record in enumerate(records) if self._is_signed_with_this_key(record)}
-        first_authentic = min(authentic_indexes, default=len(records))
         last_authentic = max(authentic_indexes, default=len(records))
-
-        for record in records[last_authentic + 1 :]:
-            if record.signature:
-                raise KafkaError(
-                    f"{_described(record)} is signed with another secret than the records before it; start the executor"
-                    f" with the secret that was used last, and if you have, see {RUNBOOK}"
-                )
+        _refuse_other_signatures(records[last_authentic + 1 :])
         if records and not authentic_indexes:
             log.warning("this secret has signed nothing yet, so %d records are taken on trust", len(records))
 
-        # Old records are inherited from earlier executors: unsigned ones from before any signature, and those with an
-        # earlier key's signature from before this key's first. A topic is only appended to, so nobody can add to them.
-        first_signed = next((index for index, record in enumerate(records) if record.signature), len(records))
-        trusted = []
-        forged = []
-        for index, record in enumerate(records):
-            is_inherited = index < (first_authentic if record.signature else first_signed)
-            if index in authentic_indexes:
-                trusted.append(record)
-            elif not is_inherited:
-                forged.append(record)
-            elif not isinstance(record, RequestCopied):  # a false copy could place an order
-                trusted.append(record)
-
+        trusted, forged = _split_off_forgeries(records, authentic_indexes)
         reported = _reported_fingerprints(trusted)
         return trusted, [_forgery_report(record, now) for record in forged if _fingerprint(record) not in reported]
 
@@ -92,6 +72,39 @@ class Signer:
     def _is_signed_with_this_key(self, record: ExecutorRecord) -> bool:
         """Return whether a record's signature is valid under this signer's key. Compares in constant time."""
         return hmac.compare_digest(record.signature.encode(), self._signature(record).encode())
+
+
+def _refuse_other_signatures(later_records: Iterable[ExecutorRecord]) -> None:
+    """Raise KafkaError if a record after this key's last one is signed, since another key must have done that."""
+    for record in later_records:
+        if record.signature:
+            raise KafkaError(
+                f"{_described(record)} is signed with another secret than the records before it; start the executor"
+                f" with the secret that was used last, and if you have, see {RUNBOOK}"
+            )
+
+
+def _split_off_forgeries(
+    records: Sequence[ExecutorRecord], authentic_indexes: set[int]
+) -> tuple[list[ExecutorRecord], list[ExecutorRecord]]:
+    """Return the trusted records and the forged ones. Those at `authentic_indexes` are signed with the present key.
+
+    Old records are inherited from earlier executors: unsigned ones from before any signature, and those with an earlier
+    key's signature from before the present key's first. A topic is only appended to, so nobody can add to them.
+    """
+    first_authentic = min(authentic_indexes, default=len(records))
+    first_signed = next((index for index, record in enumerate(records) if record.signature), len(records))
+    trusted = []
+    forged = []
+    for index, record in enumerate(records):
+        is_inherited = index < (first_authentic if record.signature else first_signed)
+        if index in authentic_indexes:
+            trusted.append(record)
+        elif not is_inherited:
+            forged.append(record)
+        elif not isinstance(record, RequestCopied):  # an inherited copy is dropped: a false one could place an order
+            trusted.append(record)
+    return trusted, forged
 
 
 def without_reported_forgeries(fills: Sequence[ExecutorRecord]) -> list[Event]:

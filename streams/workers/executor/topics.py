@@ -94,7 +94,7 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     # journal has copied from `fills`, and those must still be there.
     expected_ids = checkpoint.landmarks.get(book, ())
     if requests and not fills and not expected_ids:  # a book's first executor, or a journal that has no landmarks
-        expected_ids = _newest_placement(kafka, book, requests[0].seq, checkpoint.seqs.get(book, 0))
+        expected_ids = _landmarks_from_journal(kafka, book, requests[0].seq, checkpoint.seqs.get(book, 0))
     if lost := set(expected_ids).difference(event.id for event in fills):
         raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
 
@@ -119,8 +119,11 @@ def _require_untruncated_topics(kafka: Kafka, partition: int, journaled_offset: 
             )
 
 
-def _newest_placement(kafka: Kafka, book: str, after_seq: int, last_seq: int) -> Landmarks:
-    """Return the id of the newest placement, if any, among a book's journal records in (`after_seq`, `last_seq`]."""
+def _landmarks_from_journal(kafka: Kafka, book: str, after_seq: int, last_seq: int) -> Landmarks:
+    """Return the ids of records that topic `fills` must have, judging by a book's journal in (`after_seq`, `last_seq`].
+
+    That is the id of the newest placement in this range, or no id if it has none.
+    """
     for message in read_backwards(kafka, JOURNAL, partition_of(book)):
         for head in reversed(heads_of(message)):
             if head.book != book or head.seq > last_seq:

@@ -122,7 +122,10 @@ class PaperExecutor(WorkerService):
         starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
         with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
             while True:
-                yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
+                # A pause lets more answers share a transaction. But a rehearsal, which plays an archive through the
+                # live workers, waits for each turn.
+                is_rehearsal = bool(self._preset_books)
+                yield 0 if is_rehearsal or self._is_behind else GATHER_S
                 self._poll_and_execute()
                 if diverged := [name for name, book in self.books.items() if book.has_diverged]:
                     yield from self._rebuild(diverged)
@@ -316,8 +319,9 @@ class PaperExecutor(WorkerService):
 
     def _new_book(self, name: str) -> PaperBook:
         """Return an empty paper account for a book."""
-        preset = self._preset_books.get(name)  # only a rehearsal has one
-        return PaperBook(name, preset, is_live=preset is None)
+        # A live book's settings come from its journal. They are preset only to play an archive through the workers.
+        preset_settings = self._preset_books.get(name)
+        return PaperBook(name, preset_settings, is_live=preset_settings is None)
 
     # One turn
 
@@ -405,7 +409,10 @@ class PaperExecutor(WorkerService):
     def _derive_if_lost(
         self, topic: str, is_waiting: Callable[[PaperBook], bool], derive: Callable[[PaperBook, int], None]
     ) -> None:
-        """Call `derive` for each book that waits for a record of `topic`, once that was silent for `LOST_AFTER_S`."""
+        """Call `derive` for each book that waits for a record of `topic`, once that was silent for `LOST_AFTER_S`.
+
+        `derive` gets the book's account and the topic's next offset, and recomputes the lost records from the journal.
+        """
         waiting_books = list(filter(is_waiting, self.books.values()))
         next_offset = self._next_offsets[topic]
         silent_at_offset, silent_since_s = self._silence_by_topic.get(topic, (None, 0.0))
@@ -423,7 +430,10 @@ class PaperExecutor(WorkerService):
         self._silence_by_topic[topic] = next_offset, time.monotonic()
 
     def _restore_orders(self, book: PaperBook, offset: int) -> None:
-        """Derive a book's lost orders, or give it up if the journal produces none."""
+        """Recompute a book's lost orders from its journal, or stop executing the book if that produces none.
+
+        The account takes them as if they had been read at `offset` of the topic `orders`.
+        """
         if orders := book.missing_orders(self._derive_orders(book)):
             for order in orders:
                 book.add_order(offset, order, order.observed_at)
@@ -436,7 +446,10 @@ class PaperExecutor(WorkerService):
             self._give_up(book, KafkaError(reason))
 
     def _restore_settings_answers(self, book: PaperBook, offset: int) -> None:
-        """Derive the desk's lost answers to settings changes from the journal, or give the book up if that fails."""
+        """Derive the desk's lost answers to settings changes from the journal, or give the book up if that fails.
+
+        The account takes them as if they had been read at `offset` of the topic `books`.
+        """
         for answer in (event for event in self._derive_events(book) if TOPIC_OF[type(event)] == BOOKS):
             book.add_settings_answer(offset, answer)
         if book.is_missing_settings_answer:
@@ -477,6 +490,8 @@ class PaperExecutor(WorkerService):
         """Publish the fills and other answers whose time has come, except those of accounts that must be rebuilt."""
         now = self._clock()
         books = (book for book in self.books.values() if not book.has_diverged)
+
+        # An account goes by the time of its last journal record, `book.now`, which may be ahead of this clock.
         due_answers = [answer for book in books for answer in book.release(max(now, book.now))]
         if due_answers:
             self._write(PAPER_FILLS, due_answers)
@@ -484,7 +499,10 @@ class PaperExecutor(WorkerService):
             metrics.executed(due_answers)
 
     def _reread_skipped_records(self) -> None:
-        """Go back to the journal records that were skipped, once there is room for them."""
+        """Rewind the journal's reader to the first record that an account has skipped, once it can take more.
+
+        An account queues records until the desk has processed them, and skips further ones while that queue is full.
+        """
         books = [book for book in self.books.values() if book.needs_reread]
         if not books:
             return

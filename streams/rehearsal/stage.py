@@ -41,7 +41,7 @@ from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import partitions_of
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.progress import part_key, processed
-from quorum.streams.workers.paper.account import PaperBook, snapshot_key
+from quorum.streams.workers.paper.account import PaperBook, paper_executor_key
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.intake import Intake
 from quorum.streams.workers.sequencer.sequencer import INPUTS
@@ -127,7 +127,7 @@ class RehearsalExecutor(PaperExecutor):
             row = header_of(message, ROW)
             self._book.advance_exchange(time_notice.observed_at, decode_trusted(row) if row else None)
             self._last_notice_id = time_notice.id
-        elif message.key() != snapshot_key(self._book.name).encode():
+        elif message.key() != paper_executor_key(self._book.name).encode():
             super()._route_record(message)
 
 
@@ -432,7 +432,7 @@ class RehearsalSequencer(WorkerService):
         """Keep a progress report if it is from the book's desk or its executor. Other records are ignored."""
         if isinstance(progress, JournalProcessed) and progress.key == self._name:
             self._desk_progress = progress
-        elif isinstance(progress, JournalProcessed) and progress.key == snapshot_key(self._name):
+        elif isinstance(progress, JournalProcessed) and progress.key == paper_executor_key(self._name):
             self._executor_progress = progress
 
     def _receive_input(self, topic: str, message: Message) -> None:

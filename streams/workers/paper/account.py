@@ -609,7 +609,7 @@ class PaperBook:
         )
 
         data = zlib.compress(msgspec.msgpack.encode(state), COMPRESSION)
-        fields = {"key": snapshot_key(self.name), "seq": self.seq}
+        fields = {"key": paper_executor_key(self.name), "seq": self.seq}
         fields |= {"state": data, "state_sha256": sha256(data).hexdigest()}
         return derived_event(AccountSaved, self.name, "executor-state", self.seq, book=self.name, at=self.now, **fields)
 
@@ -675,6 +675,6 @@ def _checksum(answer: Answer) -> int:
     return zlib.crc32(msgspec.json.encode([type(answer).__name__, *values]))
 
 
-def snapshot_key(book: str) -> str:
-    """Return the key of the executor's states and progress for a book."""
+def paper_executor_key(book: str) -> str:
+    """Return the key of the paper executor's snapshots and progress reports for a book."""
     return part_key(book, PROGRESS_SOURCE)

@@ -44,7 +44,7 @@ from quorum.streams.transports.kafka.transactions import open_transactions, tran
 from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots, is_in_journal, restore
-from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
+from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, paper_executor_key
 from quorum.streams.workers.paper.rebuild import working_orders_of
 
 SNAPSHOT_EVERY_S = 30.0
@@ -144,7 +144,7 @@ class PaperExecutor(WorkerService):
         names = [*self._preset_books, *newest_checkpoint(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
 
-        accounts = {snapshot_key(name): book for name, book in self.books.items()}
+        accounts = {paper_executor_key(name): book for name, book in self.books.items()}
         for key, journal_offset in restore(self._kafka, self._partition, accounts, topic=ACCOUNTS).items():
             if not accounts[key].seq:  # it has no snapshot
                 accounts[key].offsets = Offsets(journal=journal_offset)

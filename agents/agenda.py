@@ -13,7 +13,7 @@ from quorum.agents.state.snapshot import NEVER
 def mark_dirty(desk: Desk, instrument: InstrumentState) -> None:
     """Mark an instrument as dirty, so that its orders are reviewed at the next clock event."""
     desk.dirty[instrument.name] = None
-    desk.due = desk.now
+    desk.decision_due_at = desk.now
 
 
 def mark_symbol_dirty(desk: Desk, instrument: InstrumentState) -> None:
@@ -26,7 +26,7 @@ def mark_symbol_dirty(desk: Desk, instrument: InstrumentState) -> None:
 def mark_all_dirty(desk: Desk) -> None:
     """Mark all instruments as dirty, so that their orders are reviewed at the next clock event."""
     desk.dirty = dict.fromkeys(desk.instruments)
-    desk.due = desk.now
+    desk.decision_due_at = desk.now
 
 
 def mark_clean(desk: Desk, instrument: InstrumentState) -> None:
@@ -36,15 +36,15 @@ def mark_clean(desk: Desk, instrument: InstrumentState) -> None:
 
 def wait_for_headroom(desk: Desk, instrument: InstrumentState) -> None:
     """Have an instrument decided again once another one's position or orders have changed."""
-    desk.waiting[instrument.name] = None
+    desk.awaiting_headroom[instrument.name] = None
 
 
 def retry_waiting(desk: Desk) -> None:
     """Have the entries that wait for headroom under the risk limits reviewed at the next clock event."""
-    if desk.waiting:
-        desk.dirty |= desk.waiting
-        desk.waiting = {}
-        desk.due = desk.now
+    if desk.awaiting_headroom:
+        desk.dirty |= desk.awaiting_headroom
+        desk.awaiting_headroom = {}
+        desk.decision_due_at = desk.now
 
 
 def postpone(desk: Desk, instrument: InstrumentState) -> None:
@@ -57,33 +57,33 @@ def retry_postponed(desk: Desk) -> None:
     if desk.postponed:
         desk.dirty |= desk.postponed
         desk.postponed = {}
-        desk.due = desk.now
+        desk.decision_due_at = desk.now
 
 
 def activate(desk: Desk, instrument: InstrumentState) -> None:
     """Record that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
-    desk.active[instrument.name] = None
+    desk.active_instruments[instrument.name] = None
 
 
 def deactivate(desk: Desk, instrument: InstrumentState) -> None:
     """Record that an instrument has neither a position nor an entry."""
-    desk.active.pop(instrument.name, None)
+    desk.active_instruments.pop(instrument.name, None)
 
 
 def forget(desk: Desk, name: str) -> None:
     """Stop tracking an instrument that new settings have removed from the book."""
-    for names in desk.active, desk.waiting, desk.postponed:
+    for names in desk.active_instruments, desk.awaiting_headroom, desk.postponed:
         names.pop(name, None)
 
 
 def decide_at(desk: Desk, at: int) -> None:
     """Ask for the next clock event at a time in ns, instead of any that was asked for before."""
-    desk.due = at
+    desk.decision_due_at = at
 
 
 def decide_by(desk: Desk, at: int) -> None:
     """Ask for a clock event at a time in ns, unless an earlier one is due."""
-    desk.due = min(desk.due, at)
+    desk.decision_due_at = min(desk.decision_due_at, at)
 
 
 def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) -> None:
@@ -96,7 +96,7 @@ def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) ->
     if at >= earliest_timer_at:
         return
     heappush(desk.timers, (at, instrument.name if instrument else ""))
-    desk.due = min(desk.due, at)
+    desk.decision_due_at = min(desk.decision_due_at, at)
     if instrument:
         instrument.timer_at = at
 

@@ -108,7 +108,7 @@ def apply_booking(desk: Desk, event: Booking) -> None:
         return
     instrument = desk.instruments[event.key]
     position_before = instrument.position.quantity
-    desk.priced_seq = desk.seq  # equity changes during this record, so it must not be cached
+    desk.equity_changed_seq = desk.seq  # equity changes during this record, so it must not be cached
 
     if isinstance(event, OrderFilled):
         order = instrument.orders.find(event.order)
@@ -191,7 +191,7 @@ def apply_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
         memory.on_round_trip(desk, instrument, sign(action.held), pnl)
     deliver(desk, action)
     # The price and the accounts have changed, so equity must not be cached.
-    desk.priced_seq = desk.seq
+    desk.equity_changed_seq = desk.seq
     agenda.mark_dirty(desk, instrument)
     agenda.retry_waiting(desk)
 

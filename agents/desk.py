@@ -48,6 +48,11 @@ STORED_AS = {
     "recent_inputs": "seen",
     "risk_state": "approval_counts",
     "deferral": "held_back",
+    "pending_approvals": "pending",
+    "equity_changed_seq": "priced_seq",
+    "active_instruments": "active",
+    "awaiting_headroom": "waiting",
+    "decision_due_at": "due",
 }
 """The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
 _ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
@@ -68,7 +73,7 @@ class Desk:
     recent_inputs: RecentInputs
     bars_due_at: int
     """While some bars of this moment are missing: when to look for them again. The timers wait until then."""
-    priced_seq: int
+    equity_changed_seq: int
     """The last journal record that has changed a price or the accounts."""
 
     # Written by `ingestion`
@@ -119,17 +124,17 @@ class Desk:
     """By primary listing. Each instrument's `signal` is one of these."""
 
     # Written by `agenda`
-    active: dict[str, None]
+    active_instruments: dict[str, None]
     """The instruments that have a position or an entry."""
     dirty: dict[str, None]
     """The instruments to decide on at the end of this moment."""
-    waiting: dict[str, None]
+    awaiting_headroom: dict[str, None]
     """The instruments whose entries need headroom that others may free."""
     postponed: dict[str, None]
     """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
     timers: list[tuple[int, str]]
     """A heap of pairs: when a timer rings, and its instrument's name, which is empty for the whole book."""
-    due: int
+    decision_due_at: int
     """Time of the next clock event that the desk needs. It is `now` while something is undecided."""
 
     def __init__(self, book: Book, began_at: int = 0) -> None:
@@ -167,7 +172,7 @@ class Desk:
         self.equity_cached_at_seq = 0
         self._cached_equal_share_pct = 0.0
         self._equal_share_cached_at = -1
-        self._derived: dict[object, Any] = {}
+        self._cache: dict[object, Any] = {}
         self._author = f"{book.name}/desk"
 
         self._start_state()
@@ -177,10 +182,10 @@ class Desk:
         book = self.book
         self.has_voters = bool(book.asked)
         self.keeps_trades = book.keeps_trades
-        self.exits = book.exits.in_use
+        self.exits_in_use = book.exits.in_use
         self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
-        reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
-        self.measures_bars = bool(self.is_live or reads_indicators or book.risk.sizing != "fixed_fraction")
+        reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits_in_use
+        self.computes_indicators = bool(self.is_live or reads_indicators or book.risk.sizing != "fixed_fraction")
         """Whether indicators are computed. A live book always computes them, because its settings may change."""
         self.awaits_answers = self.is_live and book.strategy.is_hosted
         """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
@@ -195,7 +200,7 @@ class Desk:
         self.cause = ""
         self.recent_inputs = RecentInputs()
         self.bars_due_at = 0
-        self.priced_seq = 0
+        self.equity_changed_seq = 0
         self.emitted = 0
 
         cash = float(book.cash)
@@ -219,14 +224,14 @@ class Desk:
         self.signals = {}
         self._share_signals()
         self.change_limits({})
-        self.active = {}
-        self.waiting = {}
+        self.active_instruments = {}
+        self.awaiting_headroom = {}
         self.postponed = {}
 
         # The first clock event decides on every instrument.
         self.dirty = dict.fromkeys(self.instruments)
         self.timers = [(0, "")]
-        self.due = NEVER
+        self.decision_due_at = NEVER
 
     def _share_signals(self) -> None:
         """Give all listings of a symbol the same signals, and drop those of the symbols that have left the book."""
@@ -251,9 +256,9 @@ class Desk:
         """Put the book's limits with an operator's `changes` into force, and drop what was cached from the old ones."""
         self.limits = limits_with(self.book.risk, changes) if changes else self.book.risk
         numbers = {name: getattr(self.limits, name) for name in NUMERIC_LIMITS}
-        self.exact = {name: exact(value) for name, value in numbers.items() if value is not None}
+        self.decimal_limits = {name: exact(value) for name, value in numbers.items() if value is not None}
         """The numeric limits that are set, by name, as decimals for exact comparisons with money."""
-        self._derived.clear()
+        self._cache.clear()
 
     def order_pct(self) -> float:
         """Return the size of a full position, in percent of equity.
@@ -270,11 +275,11 @@ class Desk:
             self._cached_equal_share_pct = self.book.equal_share_pct(self.now)
         return min(self._cached_equal_share_pct, self.limits.order_pct or 100.0)
 
-    def derived[T](self, build: Callable[[Desk], T]) -> T:
+    def cached[T](self, build: Callable[[Desk], T]) -> T:
         """Return `build(self)`, cached until the risk limits change. It is for values computed from the settings."""
-        if build not in self._derived:
-            self._derived[build] = build(self)
-        value: T = self._derived[build]
+        if build not in self._cache:
+            self._cache[build] = build(self)
+        value: T = self._cache[build]
         return value
 
     # Events

@@ -59,7 +59,7 @@ class InstrumentState:
 
     # Written by `risk`
     deferral: Deferral | None
-    pending: PendingApprovals
+    pending_approvals: PendingApprovals
 
     # Written by `orders`
     orders: Orders
@@ -113,7 +113,7 @@ class InstrumentState:
         self.signal_end = SignalEnd()
         self.routed_index = 0
         self.deferral = None
-        self.pending = PendingApprovals()
+        self.pending_approvals = PendingApprovals()
         self.orders = Orders()
 
         self.timer_at = NEVER

@@ -66,7 +66,7 @@ class RunningBook:
     @property
     def due(self) -> int:
         """Time of the next clock event that the book needs, in ns."""
-        return NEVER if self.desk is None or self.is_retired else self.desk.due
+        return NEVER if self.desk is None or self.is_retired else self.desk.decision_due_at
 
     def process(self, record: Event) -> list[Event]:
         """Apply the next journal record to the book, and return the events that it causes, such as orders.

@@ -31,7 +31,7 @@ def new_desk(book: Book, began_at: int = 0) -> Desk:
     """Create the trading state of a new book. Raises QuorumError now for settings that would otherwise fail later."""
     desk = Desk(book, began_at)
     # Both calls are made for their errors: a prompt that the book cannot fill, or a damaged table of word vectors.
-    desk.derived(PromptCharts)
+    desk.cached(PromptCharts)
     if texts.compares_by_similarity(desk):
         embedding_table()
     return desk

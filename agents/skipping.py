@@ -108,7 +108,7 @@ def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int) -> int:
     bar_end = (desk.now // bar_ns + 1) * bar_ns
     # The rolling loss keeps one peak of equity for each slot of time.
     loss_slot_end = (desk.now // losses.SLOT_NS + 1) * losses.SLOT_NS
-    until = min(until, desk.due, bar_end, loss_slot_end)
+    until = min(until, desk.decision_due_at, bar_end, loss_slot_end)
     return lo + int(frame.observed_at[lo : lo + MAX_BULK_ROWS].searchsorted(until))
 
 
@@ -141,7 +141,7 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
 
     # Each tick is a journal record, and counts as if `step` had seen it.
     desk.seq += quiet_count
-    desk.priced_seq = desk.seq
+    desk.equity_changed_seq = desk.seq
     desk.now = max(desk.now, ticks.observed_at.item(quiet_count - 1))
     return lo + quiet_count
 
@@ -178,7 +178,7 @@ def _equity_changes(desk: Desk, prices: Floats, rows_by_instrument: dict[Instrum
     changes = np.zeros(len(prices))
     for instrument, rows in rows_by_instrument.items():
         equity_per_point = desk.breakers.equity_per_point.get(instrument.name)
-        if equity_per_point and instrument.name in desk.active:
+        if equity_per_point and instrument.name in desk.active_instruments:
             tick_prices = prices[rows]
             previous_prices = np.concatenate(([instrument.market.price], tick_prices[:-1]))
             changes[rows] = equity_per_point * (tick_prices - previous_prices)
@@ -267,7 +267,7 @@ class RegularBars:
 
             # Stop if the caller or the desk must act first, or if the bar may fill or change an order.
             _, bars_matter_after, low_bound, high_bound = order_bounds[index]
-            if now >= until or now > desk.due or now > bars_matter_after:
+            if now >= until or now > desk.decision_due_at or now > bars_matter_after:
                 return
             if bar.low <= low_bound or bar.high >= high_bound:
                 return
@@ -278,7 +278,7 @@ class RegularBars:
             # This is what `step.on_market_data` does with such a bar.
             self.next_row += 1
             desk.seq += 1
-            desk.priced_seq = desk.seq
+            desk.equity_changed_seq = desk.seq
             if now > desk.now:
                 if watches_losses:
                     losses.before_time_passes(desk, now)
@@ -332,7 +332,7 @@ def skip_bars(desk: Desk, block: BarBlock, order_bounds: OrderBounds) -> BarBloc
     record_bars(desk, block)
     desk.now = block.times.item(-1)
     desk.seq += block.hi - block.lo
-    desk.priced_seq = desk.seq
+    desk.equity_changed_seq = desk.seq
     return block
 
 

@@ -6,7 +6,7 @@
 
 Inputs only change the state, and mark the instruments that they concern as dirty. A clock event ends their moment, and
 only then are orders placed and canceled. So the bars of one moment are decided together, and after an outage the book
-trades once, towards its newest goals. `desk.due` says when the caller must journal the next clock event.
+trades once, towards its newest goals. `desk.decision_due_at` says when the caller must journal the next clock event.
 
 This module calls each stage only through its `stage.py`. README.md lists the stages.
 """
@@ -82,7 +82,7 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     kind, index, _, occurred_at, observed_at, _, _ = row
     instrument = desk.instrument_list[index]
     desk.seq += 1
-    desk.priced_seq = desk.seq
+    desk.equity_changed_seq = desk.seq
     if observed_at > desk.now:
         advance_clock(desk, observed_at)
 
@@ -152,7 +152,7 @@ def on_event(desk: Desk, event: Event) -> None:
         schedule_regular_decision(desk)
 
     # The input may have set or ended a deadline. A decision that is due at once stays due.
-    if desk.due > desk.now:
+    if desk.decision_due_at > desk.now:
         agenda.decide_at(desk, next_deadline(desk))
 
 

@@ -46,12 +46,12 @@ def equity(desk: Desk) -> Decimal:
     # Risk asks for this many times in one decision. The sum holds for a whole journal record, unless that record
     # itself changes a price or the accounts.
     is_cached = desk.equity_cached_at_seq == desk.seq
-    record_changes_equity = desk.priced_seq == desk.seq
+    record_changes_equity = desk.equity_changed_seq == desk.seq
     if is_cached and not record_changes_equity:
         return desk.cached_equity
 
     total = cash(desk)
-    for name in desk.active:
+    for name in desk.active_instruments:
         total += position_value(desk, desk.instruments[name])
     desk.equity_cached_at_seq = desk.seq
     desk.cached_equity = total

@@ -171,10 +171,10 @@ class Week:
 
     def _work(self, driver: Driver) -> None:
         for _ in range(8):  # the first seconds of the step, in which it recovers from most faults
-            while self._journal or self.desk.due <= self.now or driver.work():
+            while self._journal or self.desk.decision_due_at <= self.now or driver.work():
                 if self._journal:
                     self._apply(self._journal.popleft(), driver)
-                elif self.desk.due <= (now := self.now):
+                elif self.desk.decision_due_at <= (now := self.now):
                     self._apply(
                         ClockTicked(id=f"tick-{self._seq}", key="clock", occurred_at=now, observed_at=now), driver
                     )

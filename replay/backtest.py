@@ -144,7 +144,7 @@ class Backtest(Engine):
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
         reader = _reader(self.strategy)
-        names = (*self.desk.derived(PromptCharts).series, *(reader.inputs.graph.series if reader else ()))
+        names = (*self.desk.cached(PromptCharts).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
             if reader and not n:

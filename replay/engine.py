@@ -222,7 +222,7 @@ class Engine:
 
         limits = self.exchange.watch.limits
         indexes = last_moment(frame, lo)
-        until = min(self._due, desk.due + 1, host.idle_until(indexes)) if indexes else 0
+        until = min(self._due, desk.decision_due_at + 1, host.idle_until(indexes)) if indexes else 0
         stretch = repeating(desk, frame, lo, indexes, until) if until else None
         stretch = stretch and while_quiet(desk, stretch, limits)
         if not stretch:
@@ -280,7 +280,7 @@ class Engine:
             now = frame.observed_at.item(lo)
             if self._closed and now > desk.now:
                 self._answer(desk.now)
-            if now >= self._due or now > desk.due:
+            if now >= self._due or now > desk.decision_due_at:
                 self._catch_up(frame, lo)
             if self.stop:
                 break
@@ -332,7 +332,7 @@ class Engine:
             # The strategy's answer to the last moment comes first, and so do the other events that are due.
             if self._closed and observed_at > desk.now:
                 self._answer(desk.now)
-            if observed_at >= self._due or observed_at > desk.due:
+            if observed_at >= self._due or observed_at > desk.decision_due_at:
                 exchange.absorb(frame, unseen, i)
                 unseen = i
                 self._catch_up(frame, i)
@@ -385,11 +385,15 @@ class Engine:
         if self._awaits_own_exit():
             return self._sees_opens
         if len(desk.instrument_list) > 1:
-            return self._sees_opens and bool(desk.dirty or desk.waiting or desk.auction_targets or desk.has_voters)
+            return self._sees_opens and bool(
+                desk.dirty or desk.awaiting_headroom or desk.auction_targets or desk.has_voters
+            )
         return bool(desk.auction_targets) and desk.bar_s >= DAY_S and self._sees_opens
 
     def _awaits_own_exit(self) -> bool:
-        return any(map(awaits_exit_before_reentry, map(self.desk.instruments.__getitem__, self.desk.active)))
+        return any(
+            map(awaits_exit_before_reentry, map(self.desk.instruments.__getitem__, self.desk.active_instruments))
+        )
 
     @property
     def _sees_opens(self) -> bool:
@@ -448,7 +452,7 @@ class Engine:
             timer = min(
                 (exchange.due, FILLS_RANK),
                 (self.strategy.due, TARGETS_RANK),
-                (desk.due, CLOCK_RANK),
+                (desk.decision_due_at, CLOCK_RANK),
                 (self._horizon + 1, PAUSE_RANK),
             )
             at, rank = timer
@@ -488,7 +492,7 @@ class Engine:
         desk = self.desk
         mark_at = next_mark_at(desk)
         self._run_until(mark_at, CLOCK_RANK)
-        if max(desk.accounts.mark_at, self.now) <= mark_at < desk.due and self._ticked_at:
+        if max(desk.accounts.mark_at, self.now) <= mark_at < desk.decision_due_at and self._ticked_at:
             self._tick(mark_at)
         self._run_until(mark_at, CLOCK_RANK + 1)
         while desk.bars_due_at and desk.accounts.mark_at == mark_at:  # the mark waits for bars that are missing

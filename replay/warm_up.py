@@ -137,7 +137,7 @@ class Past:
                 _candles(self._less_dividends(bars, instrument.name, periods.bar_s), periods.bar_s),
             )
         self._continue_bars(desk)
-        if wanted := desk.derived(PromptCharts).bars_wanted:
+        if wanted := desk.cached(PromptCharts).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
             for instrument, bars in zip(desk.instrument_list, tables, strict=False):
                 shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)

@@ -43,7 +43,7 @@ class WarmUpBuilder:
         """
         desk = new_desk(book)
         self._book = book
-        self._chart = desk.derived(PromptCharts)
+        self._chart = desk.cached(PromptCharts)
         strategy = CodeHost(desk, load).strategy
         self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)

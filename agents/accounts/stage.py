@@ -272,7 +272,7 @@ def _emit_equity(desk: Desk) -> None:
     """Emit the book's equity at the last prices, with its cash, PnL, fees and exposure."""
     accounts = desk.accounts
     cash = valuation.cash(desk)
-    position_values = [valuation.position_value(desk, desk.instruments[name]) for name in desk.active]
+    position_values = [valuation.position_value(desk, desk.instruments[name]) for name in desk.active_instruments]
     equity = sum(position_values, cash)
 
     # Whatever the starting cash, the realized PnL and the fees do not explain is unrealized.

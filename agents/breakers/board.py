@@ -227,7 +227,7 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
 
 def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
     """Return whether an instrument, or with None any of the book's, still has a position or an entry that may fill."""
-    listings = [instrument] if instrument else [desk.instruments[name] for name in desk.active]
+    listings = [instrument] if instrument else [desk.instruments[name] for name in desk.active_instruments]
     return any(listing.position_with_entries(1) or listing.position_with_entries(-1) for listing in listings)
 
 

@@ -87,7 +87,7 @@ def why_unbalanced(desk: Desk) -> str:
         imbalances[currency] = balance.net_pnl - balance.cash
 
     # A position that was bought with exchanged cash has its cost in the book's currency.
-    for name in desk.active:
+    for name in desk.active_instruments:
         instrument = desk.instruments[name]
         purchase = accounts.purchases.get(name)
         if purchase:
@@ -250,7 +250,7 @@ def report_difference(desk: Desk, difference: DifferenceFound) -> None:
         return
 
     # A difference is critical only if the book has a position or an entry there, and it is not about a balance.
-    severity = "critical" if difference.about != "balance" and difference.key in desk.active else "warning"
+    severity = "critical" if difference.about != "balance" and difference.key in desk.active_instruments else "warning"
     desk.alert(severity, f"{difference.key}: {difference.text}. {difference.advice}", difference.key, "invariant")
 
 

@@ -30,7 +30,7 @@ SLOT_NS = NS_PER_DAY // SLOTS
 def apply_price(desk: Desk, instrument: InstrumentState, price_before: float) -> None:
     """Update the running estimate of equity for a new price. Ask for a decision if a loss limit may be broken."""
     state = desk.breakers
-    if instrument.name in desk.active:
+    if instrument.name in desk.active_instruments:
         state.equity += state.equity_per_point.get(instrument.name, 0.0) * (instrument.market.price - price_before)
 
     # That step is not enough if the price is an exchange rate, which revalues other positions. Nor is it if a recent
@@ -100,7 +100,7 @@ def _recompute_equity(desk: Desk) -> None:
         equity += float(balance.cash) * float(desk.rates.of(currency, fx_prices))
 
     desk.breakers.equity_per_point = {}
-    for name in desk.active:
+    for name in desk.active_instruments:
         instrument = desk.instruments[name]
         per_point = float(instrument.position.quantity) * float(instrument.spec.multiplier)
         if instrument.index in desk.rates.foreign:
@@ -132,7 +132,7 @@ def before_time_passes(desk: Desk, until: int) -> None:
 def _update_peaks(desk: Desk, until: int) -> None:
     """Raise the high-water marks of drawdown and of the 24-hour loss to the present equity, which lasts to `until`."""
     # While bars or fills of this moment are missing, equity mixes old prices with new ones and may show a false peak.
-    if desk.has_late_bars and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
+    if desk.has_late_bars and (are_bars_due(desk, desk.active_instruments) or are_fills_due(desk)):
         return
 
     state = desk.breakers

@@ -5,13 +5,14 @@ and it stays small however many ticks arrive. For a minimum, add the negated val
 """
 
 from math import inf
+from typing import Final
 
 from quorum.agents.state.breakers import RollingMax
 
 SLOTS = 60
-SLOT = 0
+SLOT: Final = 0
 """This and `VALUE` index an item of the queue. Items are plain tuples, because each tick may add one."""
-VALUE = 1
+VALUE: Final = 1
 
 
 def add_to_window(window: RollingMax, slot: int, value: float) -> None:

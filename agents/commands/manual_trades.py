@@ -236,7 +236,7 @@ def _ask_person(
     desk: Desk, instrument: InstrumentState, request: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal_id: str
 ) -> None:
     """Ask a person to confirm a manual trade. Reject it if another one in this instrument is already waiting."""
-    if instrument.pending.manual_trade:
+    if instrument.pending_approvals.manual_trade:
         rejection = Rejection("another request awaits confirmation")
         decisions.log_rejection(desk, instrument, proposal_id, rejection, request.id)
         return
@@ -311,7 +311,7 @@ def on_withdrawal(desk: Desk, withdrawal: TradeWithdrawn) -> None:
     """End a manual trade that awaits confirmation, or cancel what has not filled of its entry. Otherwise refuse."""
     rejection = Rejection("withdrawn", value=withdrawal.operator)
     for instrument in desk.instrument_list:
-        waiting = instrument.pending.manual_trade
+        waiting = instrument.pending_approvals.manual_trade
         if waiting and waiting.request.id == withdrawal.request:
             approvals.reject_unconfirmed(desk, instrument, waiting.confirmation, rejection)
             return

@@ -65,7 +65,7 @@ class PromptCharts:
 def on_settings(desk: Desk, old_book: Book) -> None:
     """Drop the stored candles that prompts no longer need under new settings, or all if the bar length has changed."""
     has_same_bars = old_book.features.bar_s == desk.bar_s
-    needed_lengths_s = desk.derived(PromptCharts).candle_counts if has_same_bars else {}
+    needed_lengths_s = desk.cached(PromptCharts).candle_counts if has_same_bars else {}
 
     still_needed = {}
     for name, by_length in desk.voting.candles.items():
@@ -86,7 +86,7 @@ def candles_of(voting: Voting, instrument: InstrumentState, length_s: int) -> Re
 
 def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
     """Add a closed bar to the candles of each length that prompts show, unless the warm-up history had it already."""
-    for length_s, max_count in desk.derived(PromptCharts).candle_counts.items():
+    for length_s, max_count in desk.cached(PromptCharts).candle_counts.items():
         candles = candles_of(desk.voting, instrument, length_s)
         closed = candles.closed
         if length_s == desk.bar_s:
@@ -105,7 +105,7 @@ def rebuild_candles(desk: Desk, instrument: InstrumentState, history: Sequence[C
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
     if not history:
         return
-    candle_counts = desk.derived(PromptCharts).candle_counts
+    candle_counts = desk.cached(PromptCharts).candle_counts
     if not candle_counts:
         return
 
@@ -128,7 +128,7 @@ def record_past_split(desk: Desk, instrument_name: str, split_at: int) -> None:
 
     A number of shares that was reported before that split no longer fits the price, so prompts must not use it.
     """
-    if split_at != 0 and SHARES in desk.derived(PromptCharts).optional_series:
+    if split_at != 0 and SHARES in desk.cached(PromptCharts).optional_series:
         desk.voting.past_splits[instrument_name] = split_at
 
 
@@ -151,7 +151,7 @@ def adjust_candles(voting: Voting, action: CorporateActionApplied) -> None:
 
 def store_reading(desk: Desk, reading: Reading) -> None:
     """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
-    charts = desk.derived(PromptCharts)
+    charts = desk.cached(PromptCharts)
     is_shown = reading.name in charts.series or reading.name in charts.optional_series
     concerns_book = reading.key == MARKET or reading.key in desk.instruments
     if is_shown and concerns_book:

@@ -29,7 +29,7 @@ def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -
 
     Return None if the instrument is the benchmark, or if neither a benchmark nor enough peers have current prices.
     """
-    benchmark = desk.book.analysts.market or desk.derived(_benchmark_by_calendar).get(instrument.spec.calendar, "")
+    benchmark = desk.book.analysts.market or desk.cached(_benchmark_by_calendar).get(instrument.spec.calendar, "")
     if benchmark == instrument.name:
         return None
     instrument_returns = _recent_returns(desk, instrument)

@@ -60,7 +60,7 @@ def on_settings(desk: Desk, old_book: Book) -> None:
         questions.schedules = {}
 
     # Each trading calendar that the book still uses has one schedule.
-    calendars = desk.derived(_instruments_by_calendar)
+    calendars = desk.cached(_instruments_by_calendar)
     questions.schedules = {name: schedule for name, schedule in questions.schedules.items() if name in calendars}
     if len(questions.schedules) < len(calendars):
         questions.due = NEVER  # `ask_on_schedule` then adds the missing schedules
@@ -89,7 +89,7 @@ def _time_to_answer_ns(book: Book) -> int:
 
 
 def _instruction(desk: Desk) -> InstructionPart:
-    """Return the instruction that opens the book's prompts, in the form that `desk.derived` caches."""
+    """Return the instruction that opens the book's prompts, in the form that `desk.cached` caches."""
     return instruction_of(desk.book)
 
 
@@ -99,7 +99,7 @@ def _instruction(desk: Desk) -> InstructionPart:
 def ask_on_schedule(desk: Desk) -> None:
     """Ask the models the scheduled questions that are due, except about instruments whose prices have stopped."""
     questions = desk.voting.questions
-    names_by_calendar = desk.derived(_instruments_by_calendar)
+    names_by_calendar = desk.cached(_instruments_by_calendar)
     if desk.book.analysts.when == "request":
         questions.due = NEVER
         return
@@ -419,7 +419,7 @@ def _portfolio_sections(desk: Desk) -> list[PromptPart]:
     votable = [instrument for instrument in instruments if _is_votable(instrument, desk.now)]
 
     # The instruments get equal shares of the bytes and the sections that the instruction leaves.
-    instruction_bytes = len(encode_lines([desk.derived(_instruction)]))
+    instruction_bytes = len(encode_lines([desk.cached(_instruction)]))
     max_bytes = (MAX_PROMPT_BYTES - instruction_bytes - 1) // len(votable)
     max_sections = (MAX_PARTS - 1) // len(votable)
 
@@ -452,7 +452,7 @@ def _draft_question(desk: Desk, subject: str, sections: Sequence[PromptPart], tr
     """Build a question about `subject`, an instrument or `PORTFOLIO`. It gets its models, event id and times later."""
     settings = desk.book.analysts
     book_name = desk.book.name
-    prompt = (desk.derived(_instruction), *sections)
+    prompt = (desk.cached(_instruction), *sections)
 
     # A scheduled question's id is derived from its time, and any other's from the record that has caused it.
     cause_id = clock_id(book_name, desk.now) if trigger == "cadence" else desk.cause

@@ -94,7 +94,7 @@ def _price_section(desk: Desk, instrument: InstrumentState) -> PricePart:
 
 def _placeholder_sections(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
     """Yield the sections that fill the placeholders (slots) of the book's prompt, apart from the price and the news."""
-    charts = desk.derived(PromptCharts)
+    charts = desk.cached(PromptCharts)
     if context := _context_fields(desk, instrument, charts.slots):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **context)
 
@@ -212,7 +212,7 @@ def _candles_section(desk: Desk, source: SlotSource, instrument: InstrumentState
         return ValuePart(cites=event_id, observed_at=observed_at, slot=source.slot, value=value, masked=masked_value)
 
     opens, highs, lows, closes, volumes, starts_s = (table.T + 0.0).tolist()  # adding 0.0 turns -0.0 into 0.0
-    shows_dates = source.bar_s >= DAY_S and "time" in desk.derived(PromptCharts).slots
+    shows_dates = source.bar_s >= DAY_S and "time" in desk.cached(PromptCharts).slots
     return CandlesPart(
         cites=event_id,
         observed_at=observed_at,
@@ -265,7 +265,7 @@ def _series_section(desk: Desk, source: SlotSource, instrument: InstrumentState)
 
 def _fundamentals_sections(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
     """Yield the prompt's sections with a company's reported figures, its valuation and its next earnings date."""
-    figure_by_series = desk.derived(PromptCharts).figures
+    figure_by_series = desk.cached(PromptCharts).figures
     if not figure_by_series:
         return
 
@@ -321,7 +321,7 @@ def _account_section(desk: Desk, instrument: InstrumentState, price: PricePart) 
         observed_at=price.observed_at,
         position_pct=float(valuation.position_value(desk, instrument)) * pct_per_currency_unit + 0.0,
         cash_pct=float(valuation.cash(desk)) * pct_per_currency_unit + 0.0,
-        positions=len([name for name in desk.active if desk.instruments[name].position.quantity]),
+        positions=len([name for name in desk.active_instruments if desk.instruments[name].position.quantity]),
         entry_price=float(instrument.entry_price()) if quantity else None,
         quantity=float(quantity) + 0.0,
         equity=equity,

@@ -207,7 +207,7 @@ def _relevance(desk: Desk, instrument: InstrumentState, first_text: QuotableText
     if not is_about_other_subject(desk, first_text.key):
         points += TAGGED_POINTS
 
-    mention_offset = desk.derived(_mention_finders)[instrument.name].find(first_text.text)
+    mention_offset = desk.cached(_mention_finders)[instrument.name].find(first_text.text)
     if mention_offset is not None:
         is_in_headline = mention_offset < first_text.title_chars
         points += HEADLINE_POINTS if is_in_headline else BODY_POINTS

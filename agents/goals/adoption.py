@@ -298,7 +298,7 @@ def resize_delayed_reduction(desk: Desk, instrument: InstrumentState) -> None:
     """Recompute how much to close to reach a target weight, if prices have moved before the whole exit was sent."""
     goal = instrument.goal
     quantity = instrument.position_on(goal.side)
-    is_sized_at_latest_prices = goal.sized_seq == desk.priced_seq
+    is_sized_at_latest_prices = goal.sized_seq == desk.equity_changed_seq
     if goal.market_leg is None or quantity <= goal.max_quantity or is_sized_at_latest_prices:
         return
 

@@ -81,7 +81,7 @@ def find_trading_listings(desk: Desk) -> None:
         if instrument is not instrument.primary:  # each symbol is handled once
             continue
         listings = instrument.listings
-        routed = max(listings, key=lambda listing: (listing.name in desk.active, bool(listing.goal.target)))
+        routed = max(listings, key=lambda listing: (listing.name in desk.active_instruments, bool(listing.goal.target)))
         instrument.routed_index = listings.index(routed)
 
         # Only one listing of a symbol may have a goal.

@@ -125,7 +125,7 @@ def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_s
 def _requested_moves(desk: Desk, view: OpenPosition) -> list[Move]:
     """Call each of the book's exit rules on a position, and return all their requests to tighten its stop or close."""
     moves: list[Move] = []
-    for setting, value in desk.exits.items():
+    for setting, value in desk.exits_in_use.items():
         moves += _exit_function(EXITS[setting].function)(view, value)
     return moves
 
@@ -136,7 +136,7 @@ def _watch_next_move(desk: Desk, instrument: InstrumentState, view: OpenPosition
 
     # Prices can be skipped only if every rule names its prices in advance, and the ATR that they rest on is known.
     # Otherwise every price counts. The rules' prices are multiplied by the side, so the lowest is reached first.
-    can_skip = view.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
+    can_skip = view.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits_in_use)
     signed_level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
     just_before = nextafter(signed_level, -inf)  # the level itself must cause a decision too
     side = view.position.side

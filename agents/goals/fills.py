@@ -227,7 +227,7 @@ def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot:
             trade.trail_pct = levels.trail_pct
 
     # The book's exit rules see prices multiplied by the side, so that higher is always better.
-    if desk.exits:
+    if desk.exits_in_use:
         atr = measured_atr(desk, instrument)
         trade.exit_state = ExitState(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:

@@ -111,9 +111,8 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
 
 def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entries have no size yet, or one from before the last change of equity."""
-    # `priced_seq` is the last journal record that has changed a price or the accounts. `sized_seq` is the one that the
-    # sizes are based on, or 0 if they were never computed or have been discarded.
-    return instrument.goal.sized_seq == 0 or instrument.goal.sized_seq < desk.priced_seq
+    # `sized_seq` is the journal record that the sizes are based on, or 0 if there are none or they were discarded.
+    return instrument.goal.sized_seq == 0 or instrument.goal.sized_seq < desk.equity_changed_seq
 
 
 def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Rejection | None:
@@ -157,7 +156,7 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
             base_by_side[leg.side] = leg.size, leg.quantity + remainder
 
     # After a rejection, the goal counts as not sized, so the next decision tries again.
-    goal.sized_seq = 0 if rejection else desk.priced_seq
+    goal.sized_seq = 0 if rejection else desk.equity_changed_seq
     return rejection
 
 

@@ -115,7 +115,7 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
     if desk.has_voters:
         sources.apply_vote(desk, instrument)
 
-    if desk.exits and is_up_to_date:
+    if desk.exits_in_use and is_up_to_date:
         exits.apply_exit_rules(desk, instrument)
     if instrument.goal.unit == "weight":
         adoption.resize_delayed_reduction(desk, instrument)
@@ -142,10 +142,12 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
     # Exit rules that are now off lose what they have stored about the position.
     if trade.exit_state:
         memories = trade.exit_state.memories
-        trade.exit_state.memories = {setting: memory for setting, memory in memories.items() if setting in desk.exits}
+        trade.exit_state.memories = {
+            setting: memory for setting, memory in memories.items() if setting in desk.exits_in_use
+        }
 
     # A position gets its levels and its exit state when it opens, so the user must know that these do not change.
-    lacks_exit_state = desk.exits and not trade.exit_state
+    lacks_exit_state = desk.exits_in_use and not trade.exit_state
     if _level_settings(old_book) != _level_settings(desk.book) or lacks_exit_state:
         text = "the new exits apply to the next position; the open one keeps its stop and take-profit"
         desk.alert("warning", f"{instrument.name}: {text}", instrument.name)

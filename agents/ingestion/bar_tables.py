@@ -17,7 +17,7 @@ class BarTable:
     def __init__(self, book: Book) -> None:
         self.desk = Desk(book)
         """Only its instruments' market state is used. That keeps the bars that are still forming between batches."""
-        self.desk.measures_bars = False
+        self.desk.computes_indicators = False
 
     def add(self, frame: Frame) -> Floats:
         """Process the next batch of market events, and return the bars that it completes, one per row.

@@ -53,7 +53,7 @@ def update_indicators(desk: Desk, market: MarketState, bar: Candle | Bar) -> Non
         market.swing_low = bar.low
 
     # Most backtests read no built-in indicator, and save the time.
-    if desk.measures_bars:
+    if desk.computes_indicators:
         _update_averages(market, bar, earlier_bars, desk.book.features)
 
 

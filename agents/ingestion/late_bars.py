@@ -104,11 +104,13 @@ def are_fills_due(desk: Desk) -> bool:
     """
     bar_end, bar_arrival = desk.live_bar
     has_had_live_bar = bar_end != 0
-    if not has_had_live_bar or len(desk.active) <= 1:  # `active` has the instruments with a position or an entry
+    if (
+        not has_had_live_bar or len(desk.active_instruments) <= 1
+    ):  # `active` has the instruments with a position or an entry
         return False
 
     # The simulated exchange fills a market order on the bar during which it was placed.
-    for name in desk.active:
+    for name in desk.active_instruments:
         instrument = desk.instruments[name]
         bar_ns = _last_bar_length_ns(instrument)
         has_market_order_from_that_bar = any(

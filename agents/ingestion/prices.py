@@ -154,7 +154,7 @@ def record_bars(desk: Desk, block: BarBlock) -> None:
     # Unless the book keeps averages such as the ATR, only the last two days' bars leave a trace, in the daily ranges.
     # Older bars are merely counted.
     needed_count = 2 * desk.bars_per_day + 1  # a range starts from the close of the bar before it
-    skipped_count = 0 if desk.measures_bars else max(len(block.starts) - needed_count, 0)
+    skipped_count = 0 if desk.computes_indicators else max(len(block.starts) - needed_count, 0)
     starts_s = block.starts[skipped_count:].tolist()
     ends_s = [start_s + desk.bar_s for start_s in starts_s]
 

@@ -44,12 +44,12 @@ def _distinct_clocks(desk: Desk) -> list[Clock]:
 
 def instruments_concerned(desk: Desk, key: str) -> Collection[str]:
     """Return the instruments whose id or base symbol a text's key names, or all instruments if it names none."""
-    return desk.derived(_instruments_by_text_key).get(key) or desk.instruments
+    return desk.cached(_instruments_by_text_key).get(key) or desk.instruments
 
 
 def is_about_other_subject(desk: Desk, key: str) -> bool:
     """Return whether a text's key names something other than the book's instruments or the market as a whole."""
-    return key != MARKET and key not in desk.derived(_instruments_by_text_key)
+    return key != MARKET and key not in desk.cached(_instruments_by_text_key)
 
 
 def retention_min(desk: Desk) -> int:
@@ -61,7 +61,7 @@ def retention_min(desk: Desk) -> int:
 def _is_older_than(desk: Desk, observed_at: int, trading_minutes: int) -> bool:
     """Return whether more than this much trading time has passed since `observed_at` in all of the book's markets."""
     max_age_ns = trading_minutes * NS_PER_MIN
-    return all(clock.age(observed_at, desk.now) > max_age_ns for clock in desk.derived(_distinct_clocks))
+    return all(clock.age(observed_at, desk.now) > max_age_ns for clock in desk.cached(_distinct_clocks))
 
 
 def store_for_prompts(desk: Desk, event: Event, source: str, text: str) -> None:

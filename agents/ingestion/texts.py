@@ -164,10 +164,10 @@ def _why_discarded_unread(desk: Desk, event: Event, source: str) -> str:
 
     A source is "disguised" if its name only looks like a known one. Lookalike names have the same `skeleton`.
     """
-    trusted_sources = desk.derived(_trusted_sources)
+    trusted_sources = desk.cached(_trusted_sources)
     source_name = source.casefold()
     if trusted_sources and source_name not in trusted_sources:
-        return "disguised" if skeleton(source) in desk.derived(_trusted_skeletons) else "unknown_source"
+        return "disguised" if skeleton(source) in desk.cached(_trusted_skeletons) else "unknown_source"
 
     # A book without a list of trusted sources knows those whose texts it has vetted before.
     if not trusted_sources and not source.isascii():
@@ -248,7 +248,7 @@ def _is_paraphrase(desk: Desk, text: ComparedText) -> bool:
             continue
 
         # Only the same source or a trusted one counts. Otherwise anyone could silence news by posting a guess first.
-        is_credible = earlier.source == text.source or earlier.source.casefold() in desk.derived(_trusted_sources)
+        is_credible = earlier.source == text.source or earlier.source.casefold() in desk.cached(_trusted_sources)
         if is_credible and is_retelling(earlier.features, text.features, settings.meaning_pct):
             return True
     return False
@@ -392,7 +392,7 @@ def _corroborating_texts(desk: Desk, text: ComparedText, earlier_texts: Iterable
     Each of them and the new text confirm one another. Reposts confirm nothing, since they are not independent.
     """
     settings = desk.book.text
-    trusted_sources = desk.derived(_trusted_sources)
+    trusted_sources = desk.cached(_trusted_sources)
     source_name = text.source.casefold()
     features = text.features
     may_confirm = source_name in trusted_sources and not text.is_repost
@@ -438,7 +438,7 @@ def _accept(desk: Desk, cause: Event, text: ComparedText, *, has_waited: bool) -
         desk.texts.vetted.append(text)
 
     # A book without a list of trusted sources remembers their names, to detect a later impostor with a lookalike name.
-    if not desk.derived(_trusted_sources):
+    if not desk.cached(_trusted_sources):
         known_sources = desk.texts.source_by_skeleton
         while len(known_sources) >= MAX_REMEMBERED:
             oldest_skeleton = next(iter(known_sources))

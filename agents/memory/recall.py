@@ -36,7 +36,7 @@ class MemoryCheck(NamedTuple):
 
 def history_of(desk: Desk) -> TradeHistory:
     """Return the book's recent closed trades, in the form that can be searched for similar entries."""
-    return desk.derived(_build_history)
+    return desk.cached(_build_history)
 
 
 def _build_history(desk: Desk) -> TradeHistory:
@@ -144,7 +144,7 @@ def _check_similar_trades(history: TradeHistory, situation: Situation, rag: RagS
 
 def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Return the market situation in which an entry was put to a person for confirmation, or else the present one."""
-    for confirmation in instrument.pending.confirmations:
+    for confirmation in instrument.pending_approvals.confirmations:
         record = desk.memory.unfilled_entries.get(confirmation.proposal_id)
         if record and confirmation.leg_key.side == side:
             return record.situation

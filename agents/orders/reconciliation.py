@@ -323,7 +323,7 @@ def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
 
     # In these books, a fill can affect more than this instrument's orders.
     reviews_every_fill = desk.needs_regular_decisions or desk.watches_losses
-    has_exit_rules_or_auctions = desk.exits or desk.auction_targets
+    has_exit_rules_or_auctions = desk.exits_in_use or desk.auction_targets
     has_entries_elsewhere = not desk.open_entries.keys() <= orders.working.keys()
     if reviews_every_fill or has_exit_rules_or_auctions or has_entries_elsewhere:
         return False

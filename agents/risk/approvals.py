@@ -38,7 +38,7 @@ def obtain_approvals(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Appr
     Return the size that they allow, a rejection, or None while an answer is pending.
     """
     instrument = entry.instrument
-    pending = instrument.pending
+    pending = instrument.pending_approvals
     side = entry.leg.side
 
     # The risk file comes first, so that a person is asked only about what it allows.
@@ -68,7 +68,7 @@ def obtain_approvals(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Appr
         size = smaller
 
     # Nobody has confirmed this entry, so a higher price at its fill must not lift it above the threshold.
-    threshold = desk.exact.get("confirm_above_notional")
+    threshold = desk.decimal_limits.get("confirm_above_notional")
     return size if threshold is None else replace(size, max_notional=min(size.max_notional, threshold))
 
 
@@ -79,7 +79,7 @@ def _approval_for(approvals: list[PendingApproval], leg_key: LegKey) -> PendingA
 
 def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
     """End the requests to a person or the user's risk file that have timed out, or no longer match the goal."""
-    pending = instrument.pending
+    pending = instrument.pending_approvals
 
     # An entry whose request is merely ended may ask again. One that a person has not confirmed in time may not.
     wanted_legs = {leg.key for leg in instrument.goal.entries}
@@ -105,7 +105,7 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
 
 def cancel_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
     """Cancel an instrument's requests to a person and to the risk file. Entries that are still wanted ask again."""
-    instrument.pending.risk_file_checks.clear()
+    instrument.pending_approvals.risk_file_checks.clear()
     for confirmation in awaiting_person(instrument):
         _end_confirmation(desk, instrument, confirmation, Rejection(reason))
 
@@ -120,7 +120,7 @@ def _poll_risk_file(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> Pendi
     """
     instrument = entry.instrument
     leg = entry.leg
-    check = _approval_for(instrument.pending.risk_file_checks, leg.key)
+    check = _approval_for(instrument.pending_approvals.risk_file_checks, leg.key)
     if check and check.is_answered:
         if desk.risk_state.current_check == RiskFileCheck(instrument.name, check.id):
             _release_risk_file(desk)
@@ -148,13 +148,13 @@ def poll_risk_file_about_stop(
     quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
     notional = float(quantity * valuation.unit_value(desk, instrument, entry_price))
 
-    check = _approval_for(instrument.pending.risk_file_checks, leg_key)
+    check = _approval_for(instrument.pending_approvals.risk_file_checks, leg_key)
     if check is None:
         _request_check(desk, instrument, leg_key, quantity, notional, entry_price, stop)
         return None
     if not check.is_answered:
         return None
-    instrument.pending.risk_file_checks.remove(check)
+    instrument.pending_approvals.risk_file_checks.remove(check)
     return [cap for cap in check.caps if cap.notional < notional]
 
 
@@ -186,18 +186,18 @@ def _request_check(
         expires_at=desk.now + ANSWER_WITHIN_NS,
         goal_cause=goal_cause,
     )
-    instrument.pending.risk_file_checks.append(check)
+    instrument.pending_approvals.risk_file_checks.append(check)
     agenda.set_timer(desk, check.expires_at, instrument)
     return request.id
 
 
 def _expire_risk_file_checks(desk: Desk, instrument: InstrumentState) -> None:
     """Count the silence of the user's risk file as a cap of 0, and drop its answers after a new bar or a new goal."""
-    for check in list(instrument.pending.risk_file_checks):
+    for check in list(instrument.pending_approvals.risk_file_checks):
         if check.is_answered:
             has_new_bar = instrument.market.bars > check.bars_when_answered
             if has_new_bar or instrument.goal.cause != check.goal_cause:
-                instrument.pending.risk_file_checks.remove(check)
+                instrument.pending_approvals.risk_file_checks.remove(check)
         elif check.expires_at <= desk.now:
             check.is_answered = True
             check.caps = (_NO_ANSWER_CAP,)
@@ -208,7 +208,7 @@ def _expire_risk_file_checks(desk: Desk, instrument: InstrumentState) -> None:
 
 def record_check_answer(desk: Desk, instrument: InstrumentState, answer: EntryChecked) -> None:
     """Store an answer of the user's risk file for the next decision, unless it is late or a duplicate."""
-    for check in instrument.pending.risk_file_checks:
+    for check in instrument.pending_approvals.risk_file_checks:
         if check.id == answer.request and not check.is_answered:
             check.is_answered = True
             check.caps = answer.caps
@@ -255,7 +255,7 @@ def drop_unused_check(desk: Desk) -> None:
     current = desk.risk_state.current_check
     if current is None:
         return
-    checks = desk.instruments[current.instrument_name].pending.risk_file_checks
+    checks = desk.instruments[current.instrument_name].pending_approvals.risk_file_checks
     is_awaiting_answer = not all(check.is_answered for check in checks)
     if not is_awaiting_answer:
         checks[:] = [check for check in checks if check.id != current.request_id]
@@ -275,7 +275,7 @@ def needs_confirmation(desk: Desk, instrument: InstrumentState, side: int, size:
     """Return whether a person must confirm an entry, because a breaker demands it or the position would be large."""
     if desk.restriction_on(instrument, "ask"):
         return True
-    threshold = desk.exact.get("confirm_above_notional")
+    threshold = desk.decimal_limits.get("confirm_above_notional")
     if threshold is None:
         return False
 
@@ -289,7 +289,7 @@ def _cut_below_threshold(desk: Desk, instrument: InstrumentState, side: int, siz
     The entry was below that threshold when it replaced the strategy's goal, and has grown since. Waiting for a person
     now would keep the strategy blocked. Return None if the cut entry is too small to trade, or must still be confirmed.
     """
-    threshold = desk.exact.get("confirm_above_notional", ZERO)
+    threshold = desk.decimal_limits.get("confirm_above_notional", ZERO)
     quantity = min(size.quantity, floor_to_step(threshold / size.unit_value, instrument.spec.lot_size))
     before = to_cent(size.quantity * size.unit_value)
     clamp = Clamp(limit="confirm_above_notional", value=plain(threshold), before=before, after=to_cent(threshold))
@@ -306,7 +306,7 @@ def _propose_to_person(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> No
     if desk.keeps_trades:
         trades.record_proposal(desk, instrument, entry.leg.side, proposal_id)
     confirmation = ask_person(desk, instrument, entry.leg, size.quantity, size.unit_value, proposal_id)
-    instrument.pending.confirmations.append(confirmation)
+    instrument.pending_approvals.confirmations.append(confirmation)
 
 
 def ask_person(
@@ -350,12 +350,12 @@ def ask_person(
 
 def hold_manual_trade(instrument: InstrumentState, request: TradeRequested, confirmation: PendingApproval) -> None:
     """Keep an operator's request until a person answers the confirmation. Until then it changes nothing."""
-    instrument.pending.manual_trade = PendingManualTrade(request, confirmation)
+    instrument.pending_approvals.manual_trade = PendingManualTrade(request, confirmation)
 
 
 def manual_request_of(instrument: InstrumentState, confirmation: PendingApproval) -> TradeRequested | None:
     """Return the operator's request that waits for this confirmation, or None if an entry of the goal does."""
-    manual_trade = instrument.pending.manual_trade
+    manual_trade = instrument.pending_approvals.manual_trade
     return manual_trade.request if manual_trade and manual_trade.confirmation is confirmation else None
 
 
@@ -363,12 +363,12 @@ def confirm(instrument: InstrumentState, confirmation: PendingApproval) -> None:
     """Record that a person has agreed to a trade. A manual trade then no longer waits."""
     confirmation.is_answered = True
     if manual_request_of(instrument, confirmation):
-        instrument.pending.manual_trade = None
+        instrument.pending_approvals.manual_trade = None
 
 
 def keep_confirmation(instrument: InstrumentState, confirmation: PendingApproval) -> None:
     """Keep the confirmation of a manual trade that has become the goal, so that its entry does not ask again."""
-    instrument.pending.confirmations.append(confirmation)
+    instrument.pending_approvals.confirmations.append(confirmation)
 
 
 def restore_proposal_ids(confirmations: list[PendingApproval], entries: list[OrderIntent]) -> None:
@@ -386,9 +386,9 @@ def entries_not_awaiting_person(confirmations: list[PendingApproval], entries: l
 
 def awaiting_person(instrument: InstrumentState) -> list[PendingApproval]:
     """Return an instrument's requests for a person's confirmation that have not yet led to an order or ended."""
-    confirmations = list(instrument.pending.confirmations)
-    if instrument.pending.manual_trade:
-        confirmations.append(instrument.pending.manual_trade.confirmation)
+    confirmations = list(instrument.pending_approvals.confirmations)
+    if instrument.pending_approvals.manual_trade:
+        confirmations.append(instrument.pending_approvals.manual_trade.confirmation)
     return confirmations
 
 
@@ -396,7 +396,9 @@ def reject_unconfirmed(
     desk: Desk, instrument: InstrumentState, confirmation: PendingApproval, rejection: Rejection
 ) -> None:
     """Reject a trade that a person has not confirmed, and drop it from the goal until there is a new signal."""
-    is_about_goal = confirmation in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
+    is_about_goal = (
+        confirmation in instrument.pending_approvals.confirmations
+    )  # a manual trade that waits is not the goal yet
     _end_confirmation(desk, instrument, confirmation, rejection)
     if is_about_goal:
         unconfirmed_legs = [leg for leg in instrument.goal.entries if leg.key == confirmation.leg_key]
@@ -410,9 +412,9 @@ def _end_confirmation(
     """Drop a request for a person's confirmation, and log the rejection of its proposal."""
     if manual_request := manual_request_of(instrument, confirmation):
         manual_request_id = manual_request.id
-        instrument.pending.manual_trade = None
+        instrument.pending_approvals.manual_trade = None
     else:
         manual_request_id = instrument.goal.request_id
-        instrument.pending.confirmations.remove(confirmation)
+        instrument.pending_approvals.confirmations.remove(confirmation)
     is_add = confirmation.position_when_asked != 0
     decisions.log_rejection(desk, instrument, confirmation.proposal_id, rejection, manual_request_id, is_add=is_add)

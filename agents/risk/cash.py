@@ -77,7 +77,7 @@ def expected_cash(desk: Desk) -> Decimal:
     They count at their expected prices. A future or a perpetual counts with its profit, and not with its notional.
     """
     cash = valuation.cash(desk)
-    for name in desk.active:
+    for name in desk.active_instruments:
         instrument = desk.instruments[name]
         if instrument.spec.kind != "spot":
             # Its whole cost was deducted from the cash, so adding its value back leaves the profit.

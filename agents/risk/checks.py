@@ -96,7 +96,7 @@ def all_failed_checks(desk: Desk, entry: OrderIntent, first_rejection: Rejection
     """Return the check that has rejected an entry, followed by all other pre-trade checks that it would fail."""
     rejections = [first_rejection]
     if entry.instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
-        for check in desk.derived(enabled_entry_checks) + desk.derived(enabled_count_checks):
+        for check in desk.cached(enabled_entry_checks) + desk.cached(enabled_count_checks):
             rejection = run_checks(desk, entry, [check]).rejection
             if rejection and rejection not in rejections:
                 rejections.append(rejection)
@@ -186,12 +186,12 @@ def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
 
 def _check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_last_bps` basis points of the last price."""
-    return _check_collar(desk, entry, exact(entry.instrument.market.price), desk.exact["collar_last_bps"])
+    return _check_collar(desk, entry, exact(entry.instrument.market.price), desk.decimal_limits["collar_last_bps"])
 
 
 def _check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_mid_bps` basis points of the middle between bid and ask."""
-    return _check_collar(desk, entry, _mid_price(desk, entry.instrument), desk.exact["collar_mid_bps"])
+    return _check_collar(desk, entry, _mid_price(desk, entry.instrument), desk.decimal_limits["collar_mid_bps"])
 
 
 def _check_collar(desk: Desk, entry: OrderIntent, reference_price: Decimal, max_bps: Decimal) -> CheckResult:
@@ -299,7 +299,7 @@ def _check_entry_reward(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     leg = entry.leg
     stop = level_price(entry.stop, leg.price, -leg.side)
     take_profit = level_price(entry.take_profit, leg.price, leg.side)
-    min_ratio = desk.exact["min_reward_to_risk"]
+    min_ratio = desk.decimal_limits["min_reward_to_risk"]
     result = check_reward_to_risk(min_ratio, leg.price, stop, take_profit, instrument.spec.tick_size)
 
     # Levels that are exactly those of the strategy were not rounded, so they get no allowance for rounding.
@@ -351,7 +351,7 @@ def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult |
     ]
     distance = min(side * (price - liquidation_price) for liquidation_price in liquidation_prices)
     distance_pct = distance * 100 / price
-    min_distance_pct = desk.exact["min_liquidation_distance_pct"]
+    min_distance_pct = desk.decimal_limits["min_liquidation_distance_pct"]
     return CheckResult(distance_pct >= min_distance_pct, figure(min_distance_pct), figure(distance_pct))
 
 
@@ -362,14 +362,14 @@ def _check_entries_today(desk: Desk, _: OrderIntent) -> CheckResult:
     """Check that today's approved entries leave room for one more."""
     is_same_day = desk.now < desk.risk_state.day_end
     count = desk.risk_state.entries_today if is_same_day else 0
-    max_count = desk.exact["max_orders_per_day"]
+    max_count = desk.decimal_limits["max_orders_per_day"]
     return CheckResult(count < max_count, max_count, count)
 
 
 def _check_working_entries(desk: Desk, _: OrderIntent) -> CheckResult:
     """Check that the book's working entries leave room for one more."""
     count = len(desk.open_entries)
-    max_count = desk.exact["max_open_orders"]
+    max_count = desk.decimal_limits["max_open_orders"]
     return CheckResult(count < max_count, max_count, count)
 
 
@@ -378,7 +378,7 @@ def _check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     if not slots.needs_slot(desk, entry.instrument):
         return None
     count = len(slots.symbols_with_slot(desk))
-    max_count = desk.exact["max_positions"]
+    max_count = desk.decimal_limits["max_positions"]
     return CheckResult(count < max_count, max_count, count)
 
 

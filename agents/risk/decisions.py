@@ -182,7 +182,7 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
         log_again_from_bar = instrument.market.bars + retry_bars(desk.bar_s)
         log_rejected_entry(desk, entry, rejection)
         # A person's confirmation ends with its proposal.
-        pending = instrument.pending
+        pending = instrument.pending_approvals
         pending.confirmations = [
             request for request in pending.confirmations if request.proposal_id != entry.proposal_id
         ]
@@ -281,5 +281,5 @@ def exit_wait_ends_at(instrument: InstrumentState, waiting_since: int, bar_s: in
 
 def awaits_exits(desk: Desk) -> bool:
     """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
-    deferrals = (desk.instruments[name].deferral for name in desk.waiting)
+    deferrals = (desk.instruments[name].deferral for name in desk.awaiting_headroom)
     return any(deferral.awaits_exits_since > 0 for deferral in deferrals if deferral)

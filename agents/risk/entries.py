@@ -56,7 +56,7 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Rejection:
     if rejection := checks.restriction_rejection(desk, entry.instrument):
         return rejection
     for table in checks.enabled_entry_checks, checks.enabled_count_checks:
-        if rejection := checks.run_checks(desk, entry, desk.derived(table)).rejection:
+        if rejection := checks.run_checks(desk, entry, desk.cached(table)).rejection:
             return rejection
     headroom = Headroom(desk, max(valuation.equity(desk), ZERO))
     return _cut_to_limits(headroom, entry, Allocation())
@@ -83,7 +83,7 @@ def _fill_free_slots(
             batch.append(entry)
 
     headroom = Headroom(desk, equity)
-    free_slots = desk.exact["max_positions"] - len(slots.symbols_with_slot(desk))
+    free_slots = desk.decimal_limits["max_positions"] - len(slots.symbols_with_slot(desk))
     opening_entries: list[OrderIntent] = []  # the first entry of each new position in the batch
     waiting: list[OrderIntent] = []
 
@@ -216,7 +216,7 @@ def _size_unless_waiting(
             return Rejection(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # The limits on counts are checked only now, because each approval in this batch counts towards them.
-    if rejection := checks.check_entry(desk, entry, desk.derived(checks.enabled_count_checks)):
+    if rejection := checks.check_entry(desk, entry, desk.cached(checks.enabled_count_checks)):
         return rejection
 
     # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.

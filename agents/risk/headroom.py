@@ -106,7 +106,7 @@ class Headroom:
         self._usage_by_limit: dict[Limit, dict[str, Decimal]] = {limit: {} for limit in self.limits if limit.is_shared}
         """The usage of each shared limit by each instrument."""
         self._total_usage = dict.fromkeys(self._usage_by_limit, ZERO)
-        self._outdated_names = dict.fromkeys(desk.active)
+        self._outdated_names = dict.fromkeys(desk.active_instruments)
         """The instruments whose usage is missing from the sums, or has changed."""
 
     def invalidate(self, instrument: InstrumentState) -> None:

@@ -318,12 +318,12 @@ def _membership_in(names: Container[str]) -> Weight:
 
 def limits_of(desk: Desk) -> list[Limit]:
     """Return the book's enabled limits on position size and exposure, in the order in which they are applied."""
-    return desk.derived(_build_limits)
+    return desk.cached(_build_limits)
 
 
 def _build_limits(desk: Desk) -> list[Limit]:
     """Build a limit for each risk setting that is on. To add a limit on size, add its line here."""
-    settings = desk.exact  # the numeric limits that are set, as decimals
+    settings = desk.decimal_limits  # the numeric limits that are set, as decimals
     limits: list[Limit] = []
 
     # Positions and exposure
@@ -349,7 +349,7 @@ def _build_limits(desk: Desk) -> list[Limit]:
 
 def _build_margin_limits(desk: Desk) -> Iterator[Limit]:
     """Yield a limit for each setting on cash and margin that is on."""
-    settings = desk.exact  # the numeric limits that are set, as decimals
+    settings = desk.decimal_limits  # the numeric limits that are set, as decimals
     if "min_cash_pct" in settings:
         yield CashLimit(desk, "min_cash_pct", settings["min_cash_pct"])
     elif desk.book.has_derivatives:  # even without a setting, their initial margin must not exceed the equity
@@ -369,7 +369,7 @@ def _build_margin_limits(desk: Desk) -> Iterator[Limit]:
 def withdrawable(desk: Desk) -> Decimal:
     """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
     equity = valuation.equity(desk)
-    exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active]
+    exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active_instruments]
 
     # Without derivatives there is no margin to leave. Cash from short sales is not equity, so it stays.
     if all(exposure.instrument.spec.kind == "spot" for exposure in exposures):

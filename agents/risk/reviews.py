@@ -28,7 +28,7 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
     """Log a portfolio's wanted weights, and return the common factor that scales them down to the risk limits."""
     # The log shows the present weights beside the wanted ones.
     present_weights = {}
-    for name in sorted(desk.active):
+    for name in sorted(desk.active_instruments):
         value = float(valuation.position_value(desk, desk.instruments[name]))
         if value != 0.0:
             present_weights[name] = round(value / (float(equity) or 1.0), 6)
@@ -95,7 +95,7 @@ def _wide_stop_rejection(
     """Return a rejection if a position would risk too much equity at a new stop, or too much for its reward."""
     side = trade.side
     if desk.limits.sizing == "risk_per_trade":
-        max_risk_pct = desk.exact["risk_per_trade_pct"]
+        max_risk_pct = desk.decimal_limits["risk_per_trade_pct"]
         too_wide = Rejection("the stop is too wide", "risk_per_trade_pct", figure(max_risk_pct))
 
         # This is the loss per unit. Without a stop, the whole entry price can be lost.
@@ -110,7 +110,7 @@ def _wide_stop_rejection(
             return too_wide
 
     if desk.limits.min_reward_to_risk:
-        min_ratio = desk.exact["min_reward_to_risk"]
+        min_ratio = desk.decimal_limits["min_reward_to_risk"]
         result = check_reward_to_risk(min_ratio, entry_price, stop, trade.take_profit, instrument.spec.tick_size)
         if not result.is_passed:
             return Rejection("the stop is too wide", "min_reward_to_risk", str(result.limit_value), str(result.value))
@@ -132,7 +132,7 @@ def review_working_entries(desk: Desk) -> Iterator[InstrumentState]:
         return
 
     headroom = None  # built only if there is a working entry
-    for name in sorted(desk.active):
+    for name in sorted(desk.active_instruments):
         instrument = desk.instruments[name]
         orders = instrument.orders.working
         if not orders:

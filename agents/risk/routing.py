@@ -32,7 +32,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
 
     # A position that has begun here stays here.
     is_entering = any(order.params.role == "entry" for order in instrument.orders.working.values())
-    awaits_approval = bool(instrument.pending.confirmations or instrument.pending.risk_file_checks)
+    awaits_approval = bool(instrument.pending_approvals.confirmations or instrument.pending_approvals.risk_file_checks)
     if is_entering or awaits_approval or instrument.position_on(instrument.goal.side) > 0:
         return entries
 

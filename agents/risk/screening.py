@@ -64,7 +64,7 @@ def check_entries(
     rejection if it has to wait, or follows one on its side that waits or has failed.
     """
     # While a person has yet to confirm an entry, all entries on its side wait.
-    confirmations = instrument.pending.confirmations
+    confirmations = instrument.pending_approvals.confirmations
     if confirmations:
         approvals.restore_proposal_ids(confirmations, entries)
         entries = approvals.entries_not_awaiting_person(confirmations, entries)
@@ -105,7 +105,7 @@ def check_entries(
             blocked_sides.append(side)
             continue
 
-        rejection = rejection or checks.check_entry(desk, entry, desk.derived(checks.enabled_entry_checks))
+        rejection = rejection or checks.check_entry(desk, entry, desk.cached(checks.enabled_entry_checks))
         if rejection:
             decisions.reject(desk, entry, rejection, entry.previous_deferral)
             blocked_sides.append(side)

@@ -17,7 +17,7 @@ three leave a little less than 25 % for the last, which would otherwise never be
 def symbols_with_slot(desk: Desk) -> set[str]:
     """Return the symbols that take a slot under `max_positions`, each by the name of its primary listing."""
     # A future keeps its slot between the exit from one contract and the entry into the next.
-    candidates = (desk.instruments[name] for name in (*desk.active, *desk.predecessors))
+    candidates = (desk.instruments[name] for name in (*desk.active_instruments, *desk.predecessors))
     return {instrument.primary.name for instrument in candidates if _takes_slot(instrument)}
 
 

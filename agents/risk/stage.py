@@ -56,7 +56,7 @@ def on_event(desk: Desk, event: Event) -> None:
 
 def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """End an instrument's pending approvals that have timed out, or whose entries are no longer wanted."""
-    pending = instrument.pending
+    pending = instrument.pending_approvals
     if pending.confirmations or pending.risk_file_checks or pending.manual_trade:
         approvals.end_obsolete(desk, instrument)
 

@@ -45,7 +45,7 @@ def _replaced_by_candidate(desk: Desk) -> dict[str, str]:
 def ensure_trials(desk: Desk) -> dict[str, Trial]:
     """Start a trial for each candidate model in the settings that has none yet, and return all trials by model."""
     trials = desk.rollout.trials
-    new_candidates = [model for model in desk.derived(_replaced_by_candidate) if model not in trials]
+    new_candidates = [model for model in desk.cached(_replaced_by_candidate) if model not in trials]
     if new_candidates:
         trials |= {model: Trial(version=version_of(desk.book, model)) for model in new_candidates}
         _restart_outdated_comparisons(desk)
@@ -66,7 +66,7 @@ def on_settings(desk: Desk, old_book: Book) -> Iterator[ModelStageChanged]:
             if all(question.instrument in desk.instruments for question in open_round.questions.values())
         ]
 
-        if model not in desk.derived(_replaced_by_candidate):
+        if model not in desk.cached(_replaced_by_candidate):
             yield change_stage(desk, model, "removed", "it is no longer among rollout.candidates")
             del trials[model]
         elif model not in old_candidates:
@@ -93,7 +93,7 @@ def _trial_settings(book: Book, model: str) -> tuple[object, ...]:
 
 def incumbent_of(desk: Desk, candidate: str) -> str:
     """Return the model that a model on trial must beat: the one that now has the vote which it would take over."""
-    replaced_by_candidate = desk.derived(_replaced_by_candidate)
+    replaced_by_candidate = desk.cached(_replaced_by_candidate)
     original_voter = replaced_by_candidate[candidate]
 
     # Candidates that come earlier in the settings may already have won that vote. The last of them has it.
@@ -120,7 +120,7 @@ def successor_of(book: Book, candidate: str, with_full_vote: Container[str]) -> 
 
 def _restart_outdated_comparisons(desk: Desk) -> None:
     """Reset the lead of each trial model whose incumbent has changed. A lead over one says nothing about another."""
-    for candidate in desk.derived(_replaced_by_candidate):
+    for candidate in desk.cached(_replaced_by_candidate):
         trial = desk.rollout.trials[candidate]
         incumbent = incumbent_of(desk, candidate)
         incumbent_with_version = f"{incumbent} {version_of(desk.book, incumbent)}"
@@ -201,7 +201,7 @@ def panel_of(desk: Desk, question_id: str) -> Panel:
     """
     analysts = desk.book.analysts
     trials = ensure_trials(desk)
-    replaced_by_candidate = desk.derived(_replaced_by_candidate)
+    replaced_by_candidate = desk.cached(_replaced_by_candidate)
 
     # If several candidates for one vote may vote on this question, the last in the settings does.
     substitutes = {}

@@ -67,7 +67,7 @@ class MarketState:
     swing_before: tuple[float, float, float, float] = (0.0, 0.0, 0.0, 0.0)
     """The first price, the high, the low and the last close of the previous swing."""
 
-    # Indicators, which are updated only if `Desk.measures_bars` is set
+    # Indicators, which are updated only if `Desk.computes_indicators` is set
     atr: float = 0.0
     variance: float = 0.0
     """The recent variance of the returns per bar."""

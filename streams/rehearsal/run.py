@@ -50,7 +50,7 @@ def rehearse(
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
 
         # A replay reads fundamentals beside its journal, so a rehearsal could not give the same result.
-        fundamentals = strategy.desk.derived(PromptCharts).optional_series
+        fundamentals = strategy.desk.cached(PromptCharts).optional_series
         if any(isinstance(event, SeriesPublished) and event.name in fundamentals for event in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded_verdicts = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
@@ -89,7 +89,7 @@ def _rehearsal_strategy(book: Book, settings: BacktestOptions) -> RehearsalStrat
 
     # The series in `QUOTED`, such as the spread, are computed from the journal's quotes. Any other is imported.
     strategy = RehearsalStrategy(book)
-    used_series = {*strategy.host.series, *strategy.desk.derived(PromptCharts).series}
+    used_series = {*strategy.host.series, *strategy.desk.cached(PromptCharts).series}
     if used_series.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
 

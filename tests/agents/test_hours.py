@@ -82,7 +82,7 @@ def test_a_refused_entry_is_proposed_once_and_again_at_the_open() -> None:
     scene = scene_of("advisory", models=0, risk=BRIEF)
     assert only(TradeRejected, scene.market([100.0 + i for i in range(9)])).value == "opens in 6 min"
     scene.restart()
-    assert scene.desk.due == at(10)
+    assert scene.desk.decision_due_at == at(10)
     assert only(TradeApproved, scene.send(bar(10, 110.0))).price == 110
 
 

@@ -187,7 +187,7 @@ def test_no_code_changes_a_field_of_another_stage() -> None:
     "code",
     [
         "desk.postponed[name] = None",
-        "desk.active.pop(name)",
+        "desk.active_instruments.pop(name)",
         "del desk.breakers.suspended[name][rule]",
         "lots = instrument.orders.lots; lots.clear()",
         "instrument.watched_bar += 1",

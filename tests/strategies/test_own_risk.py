@@ -89,7 +89,7 @@ def test_a_failure_refuses_loudly_and_blocks_no_exit(role: str, bad: str) -> Non
 def test_a_breaker_cancels_entries_and_a_shorter_halt_does_not_end_it() -> None:
     scene = scene_with(code_of("None", *(f"Halt('why', {m}) if account.hour == 1 else None" for m in (None, 5))))
     entry = orders_in(scene.send(wants(1, "long")))["entry"]
-    assert scene.desk.due <= at(60), "the check must not be skipped"
+    assert scene.desk.decision_due_at <= at(60), "the check must not be skipped"
     answers = scene.send(clock(60))
     assert cancels(answers) == {entry.id}
     assert [each.reason for each in all_of(BreakerTripped, answers)] == ["first: why", "second: why"]

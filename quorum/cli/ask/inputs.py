@@ -74,7 +74,7 @@ class ArchiveInputs:
         keys = text_keys_of(instrument)
         texts = [each for each in archive.texts(self._now - FILINGS_NS) if each.key in keys and self._is_recent(each)]
 
-        chart = desk.derived(PromptCharts)
+        chart = desk.cached(PromptCharts)
         series = next(archive.frames()).series
         names = (*chart.series, *chart.optional_series)
         readings = tuple(each for name in names for each in archived_readings(series, name, 0, instrument, self._now))

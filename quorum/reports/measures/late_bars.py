@@ -38,7 +38,7 @@ class LateBars:
         ]
         """Whether each instrument has the calendar, and its sessions."""
         self._desk = Desk(book)
-        self._desk.measures_bars = False
+        self._desk.computes_indicators = False
 
     def find(self, frame: Frame, rows: ByInstrument) -> list[int]:
         """Return the indexes of the rows that arrived after their period had closed, counted in the order of `rows`."""

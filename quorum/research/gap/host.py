@@ -128,9 +128,13 @@ class GapHost(Backtest):
     def _next_tick(self) -> int:
         """Return when the desk gets the clock event that it needs, unless one of the session's comes first."""
         if self._step is GapStep.REPORTS:
-            self._delays.note_due(self.desk.due, self.desk.seq)
+            self._delays.note_due(self.desk.decision_due_at, self.desk.seq)
             return NEVER
-        return self._delays.tick_at(self.desk.due) if self._step >= GapStep.INPUT_DELAYS else self.desk.due
+        return (
+            self._delays.tick_at(self.desk.decision_due_at)
+            if self._step >= GapStep.INPUT_DELAYS
+            else self.desk.decision_due_at
+        )
 
     def _answer(self, now: int) -> None:
         """Let the strategy answer the bars of this moment."""

@@ -110,7 +110,9 @@ class RiskFile:
             cash = float(valuation.cash(desk))
             positions = {}
             for name, each in sorted(desk.instruments.items()):
-                if (each.market.price and each.spec.is_member(desk.now)) or name in desk.active:  # no future member
+                if (
+                    each.market.price and each.spec.is_member(desk.now)
+                ) or name in desk.active_instruments:  # no future member
                     quantity = each.position_with_entries(1) - each.position_with_entries(-1)
                     positions[name] = float(quantity * abs(valuation.unit_value(desk, each, exact(each.market.price))))
 

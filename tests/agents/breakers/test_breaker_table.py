@@ -159,7 +159,7 @@ def test_a_hedge_and_a_withdrawal_are_no_loss() -> None:
 def test_a_closed_market_is_no_data_gap_but_a_silent_open_is() -> None:
     stage = Stage(max_data_gap_s=90, risk={"hours": {"x": {"sessions": ["00:00-00:02"], "holidays": ["2024-01-02"]}}})
     while not stage.trips():
-        stage.send(clock(minutes_of(stage.desk.due)))
+        stage.send(clock(minutes_of(stage.desk.decision_due_at)))
     assert {(trip.observed_at, trip.value) for trip in stage.trips()} == {(at(2 * DAY + 91 / 60), 91)}
 
 

@@ -141,7 +141,7 @@ def test_a_flash_move_halts_only_its_instrument_until_the_cooldown_ends(move: fl
     tripped = only(BreakerTripped, scene.send(bar(2, 100.0 * move)))
     assert (tripped.rule, tripped.key, tripped.until, tripped.limit) == ("flash_move", BTC, at(12), 3.0)
     assert tripped.value == pytest.approx(4.0)
-    assert scene.desk.due <= at(12)
+    assert scene.desk.decision_due_at <= at(12)
     scene.send(bar(3, 200.0))
     assert refused(scene, 3) == "flash_move"
     assert refused(scene, 3, ETH) == ""
@@ -306,7 +306,7 @@ def test_without_limits_nothing_trips_and_no_tick_is_due() -> None:
     scene.send(bar(3, 10.0), bar(4, 1000.0))
     trade_at(scene, 5, "flat", 1.0)
     assert all_of(BreakerTripped, scene.emitted) == []
-    assert scene.desk.due == scene.desk.accounts.mark_at
+    assert scene.desk.decision_due_at == scene.desk.accounts.mark_at
 
 
 # Against the definitions

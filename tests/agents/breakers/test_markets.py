@@ -42,5 +42,5 @@ def test_two_breakers_of_an_instrument_each_end_on_time_without_new_prices() -> 
     stage = Stage(flash_move_pct=5, max_spread_bps=50)
     stage.send(bar(2, 94.0), quote(5, 93.0, 95.0, 1))
     for minute, rule in (12, "flash_move"), (15, "spread"):
-        assert stage.desk.due == at(minute)
+        assert stage.desk.decision_due_at == at(minute)
         assert only(BreakerReset, stage.send(clock(minute))).rule == rule

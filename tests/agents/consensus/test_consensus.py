@@ -99,7 +99,7 @@ def test_consensus_takes_the_mean_confidence_and_the_most_cautious_levels() -> N
 def test_too_few_answers_by_the_deadline_give_no_signal(answered: int) -> None:
     scene, requests = asked_scene()
     scene.send(*(verdict(request, "BUY", 15.2) for request in requests[:answered]))
-    assert scene.desk.due == at(15.5)
+    assert scene.desk.decision_due_at == at(15.5)
     assert scene.send(clock(15.49)) == []
     answers = scene.send(clock(15.5))
     assert kinds(answers) == ["ConsensusFailed"]

@@ -124,7 +124,7 @@ def test_neither_the_first_majority_nor_the_fallback_replaces_second_answers(is_
 def test_a_silent_voter_is_left_out_at_half_time() -> None:
     scene, first = asked(book_of())
     answer(scene, first, "BUY SELL")
-    assert scene.desk.due == at(15.25)
+    assert scene.desk.decision_due_at == at(15.25)
     second = all_of(VerdictRequested, scene.send(clock(15.25)))
     assert [each.model for each in second] == ["m0", "m1"]
     scene.send(verdict(first[2], "BUY", 15.25))

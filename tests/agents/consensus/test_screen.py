@@ -42,7 +42,7 @@ def test_a_confident_hold_or_an_abstention_ends_the_question(analysts: dict[str,
     event = only(QuestionScreened, answers)
     assert (event.question, event.instrument, event.model) == (request.question, BTC, "m2")
     assert (event.confidence, event.spared) == (confidence, ("m0", "m1"))
-    assert scene.desk.due > at(16), "nothing is waited for"
+    assert scene.desk.decision_due_at > at(16), "nothing is waited for"
     assert scene.send(clock(16), verdict(request, "BUY", 16.1, id="again")) == []
 
 
@@ -79,7 +79,7 @@ def test_a_failed_silent_or_late_screen_passes_the_question_on() -> None:
 
 def test_a_clock_tick_is_due_at_the_screens_deadline() -> None:
     scene, request = screened(OUTSIDE)
-    assert scene.desk.due == request.deadline_at
+    assert scene.desk.decision_due_at == request.deadline_at
     assert scene.send(clock(15.16)) == []
     assert len(scene.send(clock(15.17))) == 1
     assert scene.desk.voting.screen.due == NEVER

@@ -86,7 +86,7 @@ def test_the_kill_switch_closes_the_position_and_cancels_the_ladder() -> None:
     market = days(100, 100, 100, 80, 80)
     done = replayed(daily_book(), rule, market, [event(KillSwitchPulled, 2, **BY)])
     assert done.fills() == [(1, "A", 50, 100), (2, "A", -50, 100)]
-    assert (done.loop.desk.active, done.loop.desk.accounts.cash) == ({}, Decimal(100_000))
+    assert (done.loop.desk.active_instruments, done.loop.desk.accounts.cash) == ({}, Decimal(100_000))
 
 
 @pytest.mark.parametrize(("comes_at", "bought"), [(3.3, "B"), (3.59, "A")])

@@ -270,7 +270,7 @@ def test_the_weights_are_restored_after_the_kill_switch() -> None:
     fill_all(scene, step(scene, 1))
     step(scene, 2)
     fill_all(scene, scene.send(kill(2.5)))
-    assert (orders(step(scene, 3)), scene.desk.active) == ([], {})
+    assert (orders(step(scene, 3)), scene.desk.active_instruments) == ([], {})
     assert orders(scene.send(resume(3.5)) + step(scene, 4)) == BOUGHT
 
 

@@ -24,7 +24,7 @@ PERPETUAL = "BTC/USDT:USDT@x"
 def refuse(scene: Scene, answers: list[Event]) -> list[Event]:
     """Reject an order three times, restart, and return the desk's answers to the last rejection."""
     refuse_all(scene, answers)
-    answers = refuse_all(scene, scene.send(clock(minutes_of(scene.desk.due))))
+    answers = refuse_all(scene, scene.send(clock(minutes_of(scene.desk.decision_due_at))))
     scene.restart()
     return answers
 

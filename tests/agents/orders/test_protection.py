@@ -172,7 +172,9 @@ def test_a_closing_order_that_keeps_failing_is_requested_ever_more_slowly_and_ra
     for _ in range(4):
         answers = scene.send(end(order))
         alerts.append([(alert.severity, alert.key) for alert in all_of(AlertRaised, answers)])
-        again = only(OrderRequested, answers + scene.send(clock(minutes_of(scene.desk.due))) if waits_s else answers)
+        again = only(
+            OrderRequested, answers + scene.send(clock(minutes_of(scene.desk.decision_due_at))) if waits_s else answers
+        )
         for name in ("role", "side", "quantity", "trigger_price", "protects", "reduce_only"):
             assert getattr(again, name) == getattr(order, name)
         waits_s.append((again.observed_at - order.observed_at) / NS_PER_S)

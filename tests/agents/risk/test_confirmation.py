@@ -29,14 +29,14 @@ def test_a_large_trade_waits_for_confirmation_and_is_approved_unchanged() -> Non
     scene = confirm_scene(max_position_pct=8.0)
     request = asked(scene, stop=90.0, take_profit_pct=12.0)
     assert (request.side, request.quantity, request.notional) == ("buy", Decimal(80), Decimal(8000))
-    assert request.expires_at == at(6) == scene.desk.due
+    assert request.expires_at == at(6) == scene.desk.decision_due_at
     answers = scene.send(confirm(2, request.id))
     approval = only(TradeApproved, answers)
     assert (approval.proposal, approval.quantity, approval.stop_price) == (request.proposal, Decimal(80), Decimal(90))
     assert (approval.take_profit_distance, approval.max_notional) == (Decimal(12), Decimal(8000))
     assert [clamp.limit for clamp in approval.clamps] == ["max_position_pct"]
     assert set(orders_in(answers)) == {"entry", "stop", "take_profit"}
-    assert not scene.desk.instruments[BTC].pending.confirmations
+    assert not scene.desk.instruments[BTC].pending_approvals.confirmations
 
 
 def test_small_trades_and_exits_need_no_confirmation() -> None:
@@ -68,10 +68,10 @@ def test_a_declined_trade_is_rejected() -> None:
 def test_an_unconfirmed_trade_expires() -> None:
     scene = confirm_scene(max_price_age_s=10**6)
     request = asked(scene)
-    assert scene.desk.due == request.expires_at
+    assert scene.desk.decision_due_at == request.expires_at
     assert all_of(TradeRejected, scene.send(clock(5.99))) == []
     assert only(TradeRejected, scene.send(clock(6))).reason == "not confirmed in time"
-    assert not scene.desk.instruments[BTC].pending.confirmations
+    assert not scene.desk.instruments[BTC].pending_approvals.confirmations
     assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("has lapsed, or is unknown")
 
 
@@ -138,4 +138,4 @@ def test_the_kill_switch_rejects_trades_awaiting_confirmation() -> None:
     scene = confirm_scene()
     request = asked(scene)
     assert all_of(TradeRejected, scene.send(kill(2)))[0].proposal == request.proposal
-    assert not scene.desk.instruments[BTC].pending.confirmations
+    assert not scene.desk.instruments[BTC].pending_approvals.confirmations

@@ -37,7 +37,7 @@ def long_in_the_near_contract(far_step: float = 1.0, far_bars: int = 20) -> Scen
 def test_a_position_is_closed_and_then_opened_with_a_stop_in_the_next_contract() -> None:
     scene = long_in_the_near_contract()
     scene.send(clock(19))
-    assert scene.desk.due == at(20)
+    assert scene.desk.decision_due_at == at(20)
     closing = scene.send(clock(20))
     assert list(orders_in(closing)) == ["exit"]
     scene.desk.restore(scene.snapshot())

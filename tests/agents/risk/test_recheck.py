@@ -52,12 +52,12 @@ def test_an_entry_that_no_longer_fits_is_replaced_by_one_that_does(limit: dict[s
     scene.send(bar(59, 200.0, key=ETH))
     if restarts:
         scene.restart()
-    assert scene.desk.due == at(60)
+    assert scene.desk.decision_due_at == at(60)
     answers = scene.send(clock(60))
     assert (only(CancelRequested, answers).order, all_of(OrderRequested, answers)) == (entry.id, [])
     smaller = only(OrderRequested, scene.send(canceled(entry)))
     assert 124 < smaller.quantity <= 125  # half of 125,000, less 50,000 in ETH
-    assert scene.desk.due > at(60)
+    assert scene.desk.decision_due_at > at(60)
 
 
 @pytest.mark.parametrize("eth", [None, 100.0], ids=["the other bar never comes", "it fits exactly"])
@@ -65,7 +65,7 @@ def test_an_entry_that_still_fits_is_left_alone(eth: float | None) -> None:
     scene, _ = entering(**GROSS)
     bars = [bar(59, eth, key=ETH)] if eth else []
     assert all_of(CancelRequested, scene.send(*bars, clock(60))) == []
-    assert scene.desk.due > at(60)
+    assert scene.desk.decision_due_at > at(60)
 
 
 def test_an_entry_that_fills_before_its_cancel_is_not_sent_twice() -> None:

@@ -115,7 +115,7 @@ def test_an_entry_that_the_venue_keeps_rejecting_is_soon_retried_only_once_an_ho
     scene = refused_scene()
     refuse_all(scene, scene.send(vote(4, "BUY")))
     while scene.desk.now < at(4 * HOUR):
-        refuse_all(scene, scene.send(clock(minutes_of(scene.desk.due))))
+        refuse_all(scene, scene.send(clock(minutes_of(scene.desk.decision_due_at))))
     times_s = [order.observed_at // NS_PER_S for order in all_of(OrderRequested, scene.emitted)]
     assert [after - before for before, after in pairwise(times_s)] == [0, *(2**n for n in range(1, 12)), 3600, 3600]
 

@@ -385,7 +385,7 @@ def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, flo
 
 def test_the_scene_catches_an_approval_beyond_a_limit() -> None:
     scene = risk_scene(max_position_pct=5.0)
-    scene.desk.exact["max_position_pct"] = Decimal(100)
+    scene.desk.decimal_limits["max_position_pct"] = Decimal(100)
     with pytest.raises(AssertionError):
         scene.send(wants(1, "long"))
 

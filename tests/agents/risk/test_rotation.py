@@ -43,7 +43,7 @@ def test_an_entry_gets_its_full_size_once_the_exit_has_filled(limit: dict[str, A
     scene.record(filled(exit_order, 100, "400", 1.4, number=1))
     if restarts:
         scene.restart()
-    assert scene.desk.due == at(1.4)
+    assert scene.desk.decision_due_at == at(1.4)
     entry = only(OrderRequested, scene.send(clock(1.4)))
     assert (entry.instrument, str(entry.quantity)) == (ETH, "600")
 

@@ -107,7 +107,7 @@ def test_the_desk_does_not_trust_the_search(tmp_path: Path, fault: dict[str, Any
 
 def test_a_late_search_costs_the_passages_but_not_the_vote(tmp_path: Path) -> None:
     scene, request = waiting(tmp_path)
-    assert scene.desk.due == request.deadline_at
+    assert scene.desk.decision_due_at == request.deadline_at
     emitted = scene.send(clock(15.2), request.answer(at(15.3), (PASSAGE,)))
     assert PASSAGE not in only(QuestionAsked, emitted).prompt
     assert "too slow" in only(AlertRaised, emitted).text

@@ -75,7 +75,7 @@ def state_of(scene: Scene) -> bytes:
     """Return the desk's state without its place in the journal, and without the predictions that it only measures."""
     desk = new_desk(scene.desk.book)
     desk.restore(scene.snapshot())
-    desk.now = desk.seq = desk.due = 0
+    desk.now = desk.seq = desk.decision_due_at = 0
     desk.cause = ""
     desk.recent_inputs = RecentInputs()
     desk.voting.outcomes = OutcomesState()

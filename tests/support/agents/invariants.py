@@ -218,7 +218,11 @@ class Witness:
         earned = Fraction(accounts.realised) - Fraction(accounts.fees)
         assert accounts.balances or accounts.cash == Fraction(desk.book.cash) + earned - cost
         for instrument in desk.instrument_list:
-            assert instrument.name in desk.active if instrument.position.quantity else not instrument.position.cost
+            assert (
+                instrument.name in desk.active_instruments
+                if instrument.position.quantity
+                else not instrument.position.cost
+            )
 
     def _check_working(self, *, is_decided: bool) -> None:
         desk = self.desk
@@ -226,7 +230,9 @@ class Witness:
             x.id: x.open_quantity for each in desk.instrument_list for x in each.orders.working.values()
         }
         if is_decided:
-            assert desk.due == desk.now or not desk.dirty, "something is undecided, and no clock event is due"
+            assert desk.decision_due_at == desk.now or not desk.dirty, (
+                "something is undecided, and no clock event is due"
+            )
             for order in map(self._orders.__getitem__, self._unfilled.keys() - self._canceling):
                 is_barred = self._halted or desk.restriction_on(desk.instruments[order.instrument], "stop", "close")
                 assert order.reduce_only or not is_barred, "a halt leaves an entry working"

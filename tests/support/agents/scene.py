@@ -50,7 +50,7 @@ class Scene:
         self.record(*events)
         self._answer(desk.now)
         for _ in range(MAX_TICKS):
-            if desk.due > desk.now:
+            if desk.decision_due_at > desk.now:
                 return self.emitted[first:]
             self._journal(tick_of(desk))
         raise AssertionError("the desk never finishes deciding")

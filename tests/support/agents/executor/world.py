@@ -181,7 +181,7 @@ class World:
     def _decide(self, now: int) -> None:
         """Journal the clock events that the desk asks for."""
         for _ in range(MAX_CALLS_AT_ONCE):
-            if self.desk.due > max(now, self.desk.now):
+            if self.desk.decision_due_at > max(now, self.desk.now):
                 return
             self.record(ClockTicked(id=f"tick-{self.desk.seq}", key="book", occurred_at=now, observed_at=now))
         raise AssertionError("the desk asks for clock events without end")

@@ -382,7 +382,7 @@ class Desk:
 
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
-        owners = {"": self, **self.instruments}
+        owners: dict[str, Desk | InstrumentState] = {"": self, **self.instruments}
         return pack({key: _saved_attributes(owner) for key, owner in owners.items()})
 
     def restore(self, data: bytes) -> None:

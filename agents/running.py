@@ -213,7 +213,7 @@ def unbooked_quantities(desk: Desk) -> dict[str, Decimal | None]:
 def locked_symbols(desk: Desk) -> Iterator[str]:
     """Yield the flat symbols that need a new signal to be entered again, as after a stop, by their primary listing."""
     for instrument in desk.instrument_list:
-        if instrument.primary is not instrument or not is_locked(desk, instrument):
+        if instrument.primary is not instrument or not is_locked(desk.book, instrument):
             continue
 
         # While a restriction such as the kill switch keeps a symbol flat, a new signal would not help.

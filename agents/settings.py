@@ -32,7 +32,7 @@ def new_desk(book: Book, began_at: int = 0) -> Desk:
     desk = Desk(book, began_at)
     # Both calls are made for their errors: a prompt that the book cannot fill, or a damaged table of word vectors.
     desk.cached(PromptCharts)
-    if texts.compares_by_similarity(desk):
+    if texts.compares_by_similarity(desk.book):
         embedding_table()
     return desk
 

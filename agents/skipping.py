@@ -23,7 +23,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, trading_date_of
 from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import InstrumentCalls
+from quorum.agents.state.consensus import InstrumentCalls, Voting
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stop_error
 from quorum.market.bar_block import BarBlock
@@ -84,16 +84,16 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
         return QuietRange()
 
     # The range also ends where a tick could start or end the scoring of a voter's call.
-    open_calls = _calls_scored_by_ticks(desk, instrument)
+    open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
     if open_calls:
         since = max(since, open_calls.last_started_at)
         until = min(until, open_calls.unchanged_until)
     return QuietRange(instrument.quiet_from, instrument.quiet_to, since, until)
 
 
-def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> InstrumentCalls | None:
+def _calls_scored_by_ticks(voting: Voting, instrument: InstrumentState, bar_s: int) -> InstrumentCalls | None:
     """Return an instrument's open calls, unless they are scored on daily bars."""
-    return desk.voting.outcomes.calls.get(instrument.name) if desk.bar_s < DAY_S else None
+    return voting.outcomes.calls.get(instrument.name) if bar_s < DAY_S else None
 
 
 def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int) -> int:
@@ -189,14 +189,14 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
     """Apply one instrument's quiet ticks to its prices, to the scores of open calls and to the fast-move breaker."""
     record_ticks(instrument.market, ticks, rows, prices)
 
-    open_calls = _calls_scored_by_ticks(desk, instrument)
+    open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
     if open_calls:
         scoring.widen_pending_range(open_calls, float(prices.max()), float(prices.min()))
 
     if desk.book.breakers.max_move_pct:
         # A tick cannot have occurred after it was observed, whatever its source's clock says.
         times = np.minimum(ticks.occurred_at, ticks.observed_at)[rows]
-        markets.record_ticks(desk, instrument, prices, times)
+        markets.record_ticks(desk.book, instrument, prices, times)
 
 
 # Bars
@@ -227,7 +227,7 @@ class RegularBars:
         self.next_row = lo
 
         rows = frame.cut(lo, hi)
-        starts_s = bar_starts_s(desk, rows)
+        starts_s = bar_starts_s(desk.instrument_list, rows, desk.bar_s)
         calendars = [instrument.calendar for instrument in desk.instrument_list]
         bars = bars_of(calendars, desk.bar_s, starts_s, rows.instrument, rows.values[:, :_INTERVAL])
         # A strategy gets each bar with its timeframe, where 0 is the book's, and its instrument's index.
@@ -336,16 +336,16 @@ def skip_bars(desk: Desk, block: BarBlock, order_bounds: OrderBounds) -> BarBloc
     return block
 
 
-def bar_starts_s(desk: Desk, bars: Frame) -> Ints:
+def bar_starts_s(instrument_list: list[InstrumentState], bars: Frame, bar_s: int) -> Ints:
     """Return when each bar starts, in s. A daily bar starts at its date, whatever time of day its feed has given it."""
     opened_at = bars.number  # in a bar's row, that column is its opening time
     starts_s = opened_at // NS_PER_S
-    if desk.bar_s < DAY_S:
+    if bar_s < DAY_S:
         return starts_s
 
     rows_off_midnight = np.flatnonzero(starts_s % DAY_S).tolist()
     for row in rows_off_midnight:
-        calendar = desk.instrument_list[bars.instrument.item(row)].calendar
+        calendar = instrument_list[bars.instrument.item(row)].calendar
         if calendar:
-            starts_s[row] = trading_date_of(calendar, starts_s.item(row), desk.bar_s)
+            starts_s[row] = trading_date_of(calendar, starts_s.item(row), bar_s)
     return starts_s

@@ -6,6 +6,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.ledger.money import CONTEXT, ONE, exact
 from quorum.ledger.rates import converted
+from quorum.schemas.book.book import Book
 
 _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 """Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
@@ -58,10 +59,10 @@ def equity(desk: Desk) -> Decimal:
     return total
 
 
-def fee_rate(desk: Desk, instrument: InstrumentState, side: int) -> Decimal:
+def fee_rate(book: Book, instrument: InstrumentState, side: int) -> Decimal:
     """Return the expected cost of a market buy (`side` 1) or sell (-1), as a fraction of its notional.
 
     It includes fees, tax and half the spread.
     """
-    fees = desk.book.venue.at(instrument.name)
+    fees = book.venue.at(instrument.name)
     return exact(fees.in_bps(instrument.spec, instrument.market.price, side)) / 10_000

@@ -14,7 +14,7 @@ from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import reset_entry_sizes
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.state.breakers import RepeatedBreach, Restriction
+from quorum.agents.state.breakers import Breakers, RepeatedBreach, Restriction
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured
@@ -32,10 +32,10 @@ def is_open(desk: Desk, name: str, instrument: InstrumentState | None = None) ->
     return restriction is not None and restriction.response == desk.book.breakers.response(name)
 
 
-def open_breaker_names(desk: Desk) -> list[str]:
+def open_breaker_names(breakers: Breakers, instrument_list: list[InstrumentState]) -> list[str]:
     """Return the names of the breakers that are open, on the whole book or on any instrument."""
     names = set()
-    for restrictions in desk.breakers.restrictions, *(instrument.restrictions for instrument in desk.instrument_list):
+    for restrictions in breakers.restrictions, *(instrument.restrictions for instrument in instrument_list):
         names |= {name for name, restriction in restrictions.items() if restriction.source == "breaker"}
     return sorted(names)
 

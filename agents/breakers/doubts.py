@@ -7,8 +7,9 @@ from decimal import Decimal
 
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
-from quorum.agents.state.breakers import PositionDoubt
+from quorum.agents.state.breakers import Breakers, PositionDoubt
 from quorum.ledger.order_states import SIGN
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import checksum_of
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.placements import DifferenceFound
@@ -25,15 +26,20 @@ def halt_for_unbooked(desk: Desk, booking: Booking, problem: str) -> None:
 
     # The id follows from the content, so that a fill which is sent again counts once.
     doubt_id = f"{booking.id}/{checksum_of(booking)}"
-    _add_doubt(desk, doubt_id, PositionDoubt(booking.key, _position_change(booking)))
+    _add_doubt(desk.book, desk.breakers, doubt_id, PositionDoubt(booking.key, _position_change(booking)))
 
 
-def record_difference(desk: Desk, difference: DifferenceFound) -> None:
+def record_difference(book: Book, breakers: Breakers, difference: DifferenceFound) -> None:
     """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
     # A "forgery" is a record in the executor's name that it has not written, and may have been booked as a fill.
     may_change_position = difference.about in ("position", "trades", "forgery")
     if difference.halts and may_change_position:
-        _add_doubt(desk, difference.id, PositionDoubt(difference.key, difference.unbooked, difference.cause))
+        _add_doubt(
+            book,
+            breakers,
+            difference.id,
+            PositionDoubt(difference.key, difference.unbooked, difference.cause),
+        )
 
 
 def resolve(doubts: dict[str, PositionDoubt], booking: Booking) -> None:
@@ -46,13 +52,13 @@ def resolve(doubts: dict[str, PositionDoubt], booking: Booking) -> None:
             del doubts[doubt_id]
 
 
-def _add_doubt(desk: Desk, doubt_id: str, doubt: PositionDoubt) -> None:
+def _add_doubt(book: Book, breakers: Breakers, doubt_id: str, doubt: PositionDoubt) -> None:
     """Store a reason why the book's position may be wrong. Beyond `MAX_DOUBTS`, doubt the whole book instead."""
-    doubts = desk.breakers.position_doubts
+    doubts = breakers.position_doubts
     if doubt_id in doubts or len(doubts) < MAX_DOUBTS:
         doubts[doubt_id] = doubt
     else:
-        doubts[""] = PositionDoubt(desk.book.name)
+        doubts[""] = PositionDoubt(book.name)
 
 
 def _position_change(booking: OrderFilled | PositionAdjusted) -> Decimal:

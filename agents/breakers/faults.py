@@ -6,12 +6,15 @@ A function whose name begins with `why_` returns a description of the problem, o
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
+from quorum.agents.state.accounts import Accounts
 from quorum.agents.state.breakers import SuspectFill
 from quorum.agents.state.orders import Order, Orders
 from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
+from quorum.ledger.rates import Rates
 from quorum.market.frame import BAR
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import (
     DECLINED,
     EXTERNAL,
@@ -32,7 +35,7 @@ MAX_PRICE_RATIO = 2
 # Fills and accounts
 
 
-def why_unbookable(desk: Desk, instrument: InstrumentState, booking: Booking) -> str:
+def why_unbookable(rates: Rates, accounts: Accounts, instrument: InstrumentState, booking: Booking) -> str:
     """Return why a fill or a payment must be kept out of the accounts, or an empty string if it can be booked."""
     if isinstance(booking, OrderFilled):
         # Someone else's trade may only reduce the book's position. A liquidation or a settlement (`forced_by`) comes
@@ -43,12 +46,12 @@ def why_unbookable(desk: Desk, instrument: InstrumentState, booking: Booking) ->
 
         # The ids of old fills are forgotten. A fill as old as those could be a repeat, unless its order still works.
         is_working = booking.order in instrument.orders.working or booking.order in instrument.orders.protective
-        may_be_repeat = booking.occurred_at <= desk.accounts.fills.forgotten_at and not is_working
-    elif isinstance(booking, FundingPaid) and booking.currency not in ("", desk.rates.home, *desk.rates.legs):
+        may_be_repeat = booking.occurred_at <= accounts.fills.forgotten_at and not is_working
+    elif isinstance(booking, FundingPaid) and booking.currency not in ("", rates.home, *rates.legs):
         # It is neither in the book's currency ("" or `home`), nor in one with pairs to convert it (`legs`).
         return f"the book has no rate for {booking.currency}"
     else:
-        may_be_repeat = booking.occurred_at <= desk.accounts.payments.forgotten_at
+        may_be_repeat = booking.occurred_at <= accounts.payments.forgotten_at
 
     return "it is older than all that the book remembers, and may be a repeat" if may_be_repeat else ""
 
@@ -207,7 +210,7 @@ def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Or
         desk.alert("warning", text, name)
 
 
-def why_entry_missed(desk: Desk, instrument: InstrumentState, entry: Order, reason: str, *, has_expired: bool) -> str:
+def why_entry_missed(book: Book, instrument: InstrumentState, entry: Order, reason: str, *, has_expired: bool) -> str:
     """Return an alert's text about an entry that has ended unfilled or partly filled; empty if no alert is needed.
 
     `reason` is the executor's reason for ending the order.
@@ -223,8 +226,8 @@ def why_entry_missed(desk: Desk, instrument: InstrumentState, entry: Order, reas
         return f"an entry of {unfilled:f} is dropped, because {reason.removeprefix(DECLINED)}"
 
     # Otherwise only a market order at a real venue is expected to fill in full.
-    waits_for_price = entry.params.limit or entry.params.trigger or desk.book.execution.rests
-    is_simulated = not desk.book.accounts
+    waits_for_price = entry.params.limit or entry.params.trigger or book.execution.rests
+    is_simulated = not book.accounts
     if entry.is_canceling or waits_for_price or is_simulated:
         return ""
     if has_expired_unfilled:

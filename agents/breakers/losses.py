@@ -15,7 +15,7 @@ from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.breakers import FillMarkup
+from quorum.agents.state.breakers import Breakers, FillMarkup
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
@@ -212,11 +212,10 @@ def check_equity(desk: Desk) -> None:
     _update_floor(desk)
 
 
-def loss_pct_of(desk: Desk, name: str) -> float:
+def loss_pct_of(breakers: Breakers, name: str) -> float:
     """Return the current drawdown or daily loss in percent, for the breaker named `drawdown` or `daily_loss`."""
-    state = desk.breakers
-    baseline = state.peak_equity if name == "drawdown" else state.day_start_equity
-    return max(fall_pct(state.equity, baseline), 0.0)
+    baseline = breakers.peak_equity if name == "drawdown" else breakers.day_start_equity
+    return max(fall_pct(breakers.equity, baseline), 0.0)
 
 
 def _update_floor(desk: Desk) -> None:

@@ -15,6 +15,7 @@ from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.agents.state.orders import Order
 from quorum.market.frame import BAR, QUOTE, Floats, Ints, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.events.execution import OrderFilled
 
@@ -128,10 +129,10 @@ def may_be_fast(instrument: InstrumentState, prices: Floats, max_move_pct: float
     return (tops - prices >= threshold * tops) | (prices - bottoms >= threshold * bottoms)
 
 
-def record_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
+def record_ticks(book: Book, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
     """Add many ticks to the rolling highs and lows of the fast-move breaker. None of them may be a fast move."""
     # A window keeps only the extreme of each time slot, so the ticks are grouped by slot.
-    slots = times // _slot_ns(desk.book.breakers)
+    slots = times // _slot_ns(book.breakers)
     group_starts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
 
     for window, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):

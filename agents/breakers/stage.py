@@ -110,7 +110,7 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
             board.count_rate(desk, "rejected_orders", is_bad=False)
         case DifferenceFound():
             faults.report_difference(desk, event)
-            doubts.record_difference(desk, event)
+            doubts.record_difference(desk.book, desk.breakers, event)
         case OtherHoldingChanged() if instrument:
             faults.report_owners_trade(desk, instrument, event)
         case CorporateActionApplied() if instrument:
@@ -159,7 +159,11 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
 def allows_booking(desk: Desk, booking: Booking) -> bool:
     """Return whether a fill or a payment belongs in the accounts. If it does not, halt the book and say why."""
     instrument = desk.instruments.get(booking.key)
-    problem = faults.why_unbookable(desk, instrument, booking) if instrument else "the book does not trade that"
+    problem = (
+        faults.why_unbookable(desk.rates, desk.accounts, instrument, booking)
+        if instrument
+        else "the book does not trade that"
+    )
     if problem:
         doubts.halt_for_unbooked(desk, booking, problem)
         return False
@@ -230,7 +234,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
     cancel_reason = event.reason if isinstance(event, OrderCanceled) else ""
     if order.params.role == "entry":
         has_expired = isinstance(event, OrderExpired)
-        text = faults.why_entry_missed(desk, instrument, order, cancel_reason, has_expired=has_expired)
+        text = faults.why_entry_missed(desk.book, instrument, order, cancel_reason, has_expired=has_expired)
         if text:
             desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 

@@ -11,6 +11,7 @@ from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.breakers import AwaitedAnswers, AwaitedBars, ClosedBar
+from quorum.agents.state.goals import TargetWatermarks
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_S
@@ -143,10 +144,10 @@ def on_backlog(desk: Desk, backlog: BacklogFound) -> None:
     desk.awaited_answers.overdue_at = max(desk.awaited_answers.overdue_at, until + ANSWER_WITHIN_NS)
 
 
-def restart_timeout(desk: Desk) -> None:
+def restart_timeout(awaited_answers: AwaitedAnswers, target_watermarks: TargetWatermarks, now: int) -> None:
     """Give a strategy that still owes an answer its full time again, when an operator resumes the book."""
-    if desk.target_watermarks.answered_seq < desk.awaited_answers.bar_seq:
-        desk.awaited_answers.overdue_at = desk.now + ANSWER_WITHIN_NS
+    if target_watermarks.answered_seq < awaited_answers.bar_seq:
+        awaited_answers.overdue_at = now + ANSWER_WITHIN_NS
 
 
 def forget_strategy(desk: Desk) -> None:

@@ -9,6 +9,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.corporate_actions import DELISTED
 from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
 
 _FLAT = Restriction("calendar", "close")
 
@@ -25,7 +26,7 @@ def apply_timetable(desk: Desk, instrument: InstrumentState) -> None:
 
     # An intraday strategy takes no position into the close.
     if desk.book.strategy.flat_before_close_min:
-        start, end = flat_period(desk, instrument)
+        start, end = flat_period(desk.book, instrument, desk.now)
         is_day_ending = desk.now >= start
         keep_flat(instrument, DAY_IS_ENDING, is_on=is_day_ending)
         agenda.set_timer(desk, end if is_day_ending else start, instrument)
@@ -78,15 +79,15 @@ def has_left_contract(future: InstrumentState, now: int) -> bool:
     return is_due_to_close and not (future.position_with_entries(1) or future.position_with_entries(-1))
 
 
-def flat_period(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
+def flat_period(book: Book, instrument: InstrumentState, now: int) -> tuple[int, int]:
     """Return the start and end of the current or next period in which `flat_before_close_min` forbids positions."""
-    minutes = desk.book.strategy.flat_before_close_min
+    minutes = book.strategy.flat_before_close_min
     if not (instrument.calendar and minutes):
         return NEVER, NEVER
 
     # The period lasts a little beyond the close, because the day's last live bar arrives after it.
     grace_ns = LATE_BAR_S * NS_PER_S
-    close_at = instrument.calendar.next_close(desk.now - grace_ns)
+    close_at = instrument.calendar.next_close(now - grace_ns)
     return close_at - minutes * NS_PER_MIN, close_at + grace_ns
 
 

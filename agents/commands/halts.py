@@ -41,7 +41,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     # A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
     restrictions = desk.breakers.restrictions
     is_only_paused = "paused" in restrictions and "kill switch" not in restrictions
-    open_breakers = board.open_breaker_names(desk)
+    open_breakers = board.open_breaker_names(desk.breakers, desk.instrument_list)
     if is_only_paused and open_breakers:
         board.lift(desk, "paused")
         names = ", ".join(open_breakers)
@@ -57,11 +57,11 @@ def resume(desk: Desk, command: BookResumed) -> None:
     board.lift_all(desk)
 
     # A silent strategy gets its full time to answer again.
-    strategy.restart_timeout(desk)
+    strategy.restart_timeout(desk.awaited_answers, desk.target_watermarks, desk.now)
 
     # Of several copies of an external strategy, only those with the highest epoch number are obeyed. A number that was
     # too high by mistake would shut all others out, so it is forgotten.
-    sources.forget_epoch(desk)
+    sources.forget_epoch(desk.target_watermarks)
 
     desk.alert("info", text)
     agenda.mark_all_dirty(desk)

@@ -66,7 +66,7 @@ def _why_forbidden(book: Book, request: TradeRequested) -> str:
 def _why_invalid(desk: Desk, instrument: InstrumentState | None, request: TradeRequested) -> str:
     """Return why a manual trade is out of date or makes no sense, or an empty string if it may be tried."""
     if instrument is None:
-        return unknown_instrument_message(desk, request.instrument)
+        return unknown_instrument_message(desk.instruments, request.instrument)
     if is_out_of_date(request):
         return TOO_OLD
 

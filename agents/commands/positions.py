@@ -5,11 +5,12 @@ from quorum.agents.goals import manual, progress
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_out_of_date
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested
 
 
-def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
+def is_locked(book: Book, instrument: InstrumentState) -> bool:
     """Return whether a flat instrument needs a new signal to enter again, as after its last trade was stopped out."""
     signal = instrument.signal
     listing = instrument.routed_listing
@@ -19,7 +20,7 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
 
     # The first lock: the side of the last vote has ended, and the book needs a new vote to enter. That does not apply
     # if the votes can only veto (mode `advisory`), or are on the whole portfolio.
-    needs_vote_to_enter = desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    needs_vote_to_enter = book.strategy.mode != "advisory" and not book.votes_on_weights
     awaits_new_vote = needs_vote_to_enter and signal.locked_side != 0
 
     # The second lock: the book has given up the side that the strategy still wants, and no operator has unlocked it.
@@ -32,7 +33,7 @@ def unlock(desk: Desk, command: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
     instrument = desk.instruments.get(command.instrument)
     primary = instrument.primary if instrument else None
-    reason = _why_not_unlockable(desk, primary, command)
+    reason = _why_not_unlockable(desk.book, desk.instruments, primary, command)
     if reason or primary is None:
         desk.refuse(f"nothing was unlocked for {command.operator}: {reason}")
         return
@@ -40,10 +41,12 @@ def unlock(desk: Desk, command: UnlockRequested) -> None:
     manual.unlock(desk, primary.routed_listing)
 
 
-def _why_not_unlockable(desk: Desk, instrument: InstrumentState | None, command: UnlockRequested) -> str:
+def _why_not_unlockable(
+    book: Book, instruments: dict[str, InstrumentState], instrument: InstrumentState | None, command: UnlockRequested
+) -> str:
     """Return why an operator cannot let the strategy re-enter an instrument, or an empty string if they can."""
     if instrument is None:
-        return unknown_instrument_message(desk, command.instrument)
+        return unknown_instrument_message(instruments, command.instrument)
     if is_out_of_date(command):  # it could lift the lock of a later stop
         return TOO_OLD
     if instrument.goal.is_manual:
@@ -53,14 +56,14 @@ def _why_not_unlockable(desk: Desk, instrument: InstrumentState | None, command:
     listing = instrument.routed_listing
     signal_end = listing.signal_end
     is_reversal_locked = signal_end.why == "refused" and listing.position_on(-signal_end.side) != 0
-    if is_reversal_locked or is_locked(desk, instrument):
+    if is_reversal_locked or is_locked(book, instrument):
         return ""
     return f"no lock keeps the strategy out of {command.instrument}"
 
 
-def unknown_instrument_message(desk: Desk, instrument_name: str) -> str:
+def unknown_instrument_message(instruments: dict[str, InstrumentState], instrument_name: str) -> str:
     """Return the error message for a command that names an instrument which the book does not trade."""
-    return f"the book does not trade {instrument_name}; it trades {', '.join(desk.instruments)}"
+    return f"the book does not trade {instrument_name}; it trades {', '.join(instruments)}"
 
 
 def write_off(desk: Desk, command: WriteOffRequested) -> None:
@@ -68,7 +71,7 @@ def write_off(desk: Desk, command: WriteOffRequested) -> None:
     name = command.instrument
     instrument = desk.instruments.get(name)
     if instrument is None:
-        desk.refuse(unknown_instrument_message(desk, name))
+        desk.refuse(unknown_instrument_message(desk.instruments, name))
     elif not desk.book.accounts:
         desk.refuse(f"the book trades on paper; send one more price of {name} to close it there")
     elif is_out_of_date(command):  # it could hit a position that was opened since

@@ -37,7 +37,9 @@ def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -
         return None
 
     # Without a benchmark, the mean of the instrument's peers stands for the market.
-    constituents: Iterable[InstrumentState] = [desk.instruments[benchmark]] if benchmark else _peers(desk, instrument)
+    constituents: Iterable[InstrumentState] = (
+        [desk.instruments[benchmark]] if benchmark else _peers(desk.instrument_list, instrument, desk.now)
+    )
     last_bar_start_s = candles_of(desk.voting, instrument, desk.bar_s).closed[-1].start
     constituent_returns = []
     for constituent in constituents:
@@ -64,11 +66,11 @@ def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -
     )
 
 
-def _peers(desk: Desk, instrument: InstrumentState) -> Iterator[InstrumentState]:
+def _peers(instrument_list: list[InstrumentState], instrument: InstrumentState, now: int) -> Iterator[InstrumentState]:
     """Yield the other instruments that the book now trades on the same calendar."""
-    for other in desk.instrument_list:
+    for other in instrument_list:
         shares_calendar = other is not instrument and other.calendar is instrument.calendar
-        if shares_calendar and other.spec.traded and other.spec.is_member(desk.now):
+        if shares_calendar and other.spec.traded and other.spec.is_member(now):
             yield other
 
 

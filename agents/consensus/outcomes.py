@@ -17,13 +17,14 @@ from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.agents.state.accuracy import Accuracy
-from quorum.agents.state.consensus import NO_MODEL, Call, InstrumentCalls, OutcomesState
+from quorum.agents.state.consensus import NO_MODEL, Call, InstrumentCalls, OutcomesState, Voting
 from quorum.agents.state.ingestion import MarketState
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle, grace_ns
 from quorum.market.frame import BAR, Row
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import VOTE_NAME, MoveMeasured, OutcomeMeasured
 from quorum.schemas.events.control import PastCall
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
@@ -52,7 +53,7 @@ def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
     if verdict.instrument == PORTFOLIO:
         for member in desk.instrument_list:
             if member.spec.traded:
-                _open_baseline_call(desk, member, verdict)
+                _open_baseline_call(desk.book, desk.voting, member, verdict, desk.now)
 
     instrument = desk.instruments.get(verdict.instrument)
     if instrument is None:
@@ -64,8 +65,8 @@ def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
         return
 
     # The voter's call has the same start and horizon as the baseline, which measures the plain price move.
-    _open_baseline_call(desk, instrument, verdict)
-    baseline = _baseline_call(desk, instrument, verdict.id, verdict.question)
+    _open_baseline_call(desk.book, desk.voting, instrument, verdict, desk.now)
+    baseline = _baseline_call(desk.book, instrument, verdict.id, verdict.question, desk.now)
     voters_call = replace(baseline, model=verdict.model, action=verdict.action, confidence=verdict.confidence)
     _open_call(desk.voting.outcomes, voters_call)
 
@@ -79,7 +80,7 @@ def record_vote_result(desk: Desk, result: ConsensusReached | ConsensusFailed) -
     if instrument is None or result.question.startswith(ANALYSIS):
         return
 
-    call = _baseline_call(desk, instrument, result.id, result.question)
+    call = _baseline_call(desk.book, instrument, result.id, result.question, desk.now)
     call.model = VOTE_NAME
     if isinstance(result, ConsensusFailed):
         call.action = "HOLD"
@@ -94,15 +95,17 @@ def _calls_about(outcomes: OutcomesState, instrument_name: str) -> InstrumentCal
     return outcomes.calls.setdefault(instrument_name, InstrumentCalls())
 
 
-def _open_baseline_call(desk: Desk, instrument: InstrumentState, verdict: VerdictGiven) -> None:
+def _open_baseline_call(
+    book: Book, voting: Voting, instrument: InstrumentState, verdict: VerdictGiven, now: int
+) -> None:
     """Start measuring the price move after a verdict's question, unless an earlier answer to it already has."""
-    outcomes = desk.voting.outcomes
+    outcomes = voting.outcomes
     newest_first = reversed(_calls_about(outcomes, instrument.name).open)
     if not any(call.question == verdict.question for call in newest_first):
-        _open_call(outcomes, _baseline_call(desk, instrument, verdict.id, verdict.question))
+        _open_call(outcomes, _baseline_call(book, instrument, verdict.id, verdict.question, now))
 
 
-def _baseline_call(desk: Desk, instrument: InstrumentState, call_id: str, question_id: str) -> Call:
+def _baseline_call(book: Book, instrument: InstrumentState, call_id: str, question_id: str, now: int) -> Call:
     """Build a BUY of no model, made now, which measures the price move over the horizon that questions name."""
     return Call(
         id=call_id,
@@ -111,9 +114,9 @@ def _baseline_call(desk: Desk, instrument: InstrumentState, call_id: str, questi
         model=NO_MODEL,
         action="BUY",
         confidence=0.0,
-        made_at=desk.now,
-        tradable_from=_tradable_from(instrument.market, desk.now),
-        horizon_ns=horizon_min(desk.book) * NS_PER_MIN,
+        made_at=now,
+        tradable_from=_tradable_from(instrument.market, now),
+        horizon_ns=horizon_min(book) * NS_PER_MIN,
         regime=regime_of(instrument.market),
     )
 
@@ -283,9 +286,11 @@ def _nominal_duration_ns(call: Call, bar_s: int) -> int:
 # Late data
 
 
-def restore_past_calls(desk: Desk, instrument: InstrumentState, past_calls: Sequence[PastCall]) -> None:
+def restore_past_calls(
+    book: Book, voting: Voting, instrument: InstrumentState, past_calls: Sequence[PastCall], now: int
+) -> None:
     """Open earlier calls again as if they had seen no price, to be rescored. They replace those with the same ids."""
-    outcomes = desk.voting.outcomes
+    outcomes = voting.outcomes
     calls = _calls_about(outcomes, instrument.name)
     restored_ids = {past.id for past in past_calls}
     calls.open = [call for call in calls.open if call.id not in restored_ids]
@@ -293,7 +298,7 @@ def restore_past_calls(desk: Desk, instrument: InstrumentState, past_calls: Sequ
 
     questions_with_baseline = set[str]()
     for past in past_calls:
-        baseline = _baseline_call(desk, instrument, past.id, past.question)
+        baseline = _baseline_call(book, instrument, past.id, past.question, now)
         baseline = replace(baseline, made_at=past.made_at, tradable_from=past.made_at, horizon_ns=past.horizon_ns)
         voters_call = replace(
             baseline,

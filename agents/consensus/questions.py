@@ -25,7 +25,9 @@ from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import instruments_concerned, mark_read
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import is_unfamiliar
-from quorum.agents.state.consensus import NEVER_SHOWN, QuestionSchedule, ShownPrice
+from quorum.agents.state.breakers import Breakers
+from quorum.agents.state.consensus import NEVER_SHOWN, QuestionSchedule, ShownPrice, Voting
+from quorum.agents.state.ingestion import Texts
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.position import sign
 from quorum.market.bars import BAR_POLL_NS, grace_ns
@@ -121,7 +123,11 @@ def ask_on_schedule(desk: Desk) -> None:
     for calendar_name, instrument_names in names_by_calendar.items():
         ready += _advance_schedule(desk, questions.schedules[calendar_name], instrument_names)
     questions.due = min(_next_check_at(desk, schedule) for schedule in questions.schedules.values())
-    _ask_about(desk, [instrument for instrument in ready if _has_fresh_price(desk, instrument)], "cadence")
+    _ask_about(
+        desk,
+        [instrument for instrument in ready if _has_fresh_price(desk.voting, instrument, desk.bar_s, desk.now)],
+        "cadence",
+    )
 
 
 def _next_check_at(desk: Desk, schedule: QuestionSchedule) -> int:
@@ -129,7 +135,10 @@ def _next_check_at(desk: Desk, schedule: QuestionSchedule) -> int:
     if not schedule.awaiting_price:
         return schedule.next_at
     next_poll_at = desk.now + BAR_POLL_NS
-    if any(_expects_price_soon(desk, desk.instruments[name], schedule) for name in schedule.awaiting_price):
+    if any(
+        _expects_price_soon(desk.breakers, desk.instruments[name], schedule, desk.bar_s, desk.now)
+        for name in schedule.awaiting_price
+    ):
         return next_poll_at
 
     # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
@@ -175,7 +184,11 @@ def _advance_schedule(desk: Desk, schedule: QuestionSchedule, instrument_names: 
 def _worth_waiting_for(desk: Desk, schedule: QuestionSchedule, unasked: list[InstrumentState]) -> dict[str, None]:
     """Return the names of the instruments whose scheduled question should wait for a late bar or a dead feed."""
     votable = [instrument for instrument in unasked if _is_votable(instrument, desk.now)]
-    with_late_price = [instrument for instrument in votable if _expects_price_soon(desk, instrument, schedule)]
+    with_late_price = [
+        instrument
+        for instrument in votable
+        if _expects_price_soon(desk.breakers, instrument, schedule, desk.bar_s, desk.now)
+    ]
     with_dead_feed = [instrument for instrument in votable if _is_feed_down(desk, instrument)]
 
     # A portfolio has one question about all instruments. All of them wait for a price that is about to arrive, but
@@ -188,17 +201,19 @@ def _worth_waiting_for(desk: Desk, schedule: QuestionSchedule, unasked: list[Ins
     return dict.fromkeys(instrument.name for instrument in with_late_price + with_dead_feed)
 
 
-def _expects_price_soon(desk: Desk, instrument: InstrumentState, schedule: QuestionSchedule) -> bool:
+def _expects_price_soon(
+    breakers: Breakers, instrument: InstrumentState, schedule: QuestionSchedule, bar_s: int, now: int
+) -> bool:
     """Return whether a price that a scheduled question should show is about to arrive.
 
     That is so if a bar has just ended, or if the question fell due in a downtime whose prices have yet to come.
     """
-    if is_bar_due(desk, instrument):
+    if is_bar_due(instrument, bar_s, now):
         return True
 
-    caught_up_at = desk.breakers.catching_up_until
+    caught_up_at = breakers.catching_up_until
     fell_due_in_downtime = schedule.last_at < caught_up_at
-    are_feeds_starting = desk.now < caught_up_at + FEED_START_NS
+    are_feeds_starting = now < caught_up_at + FEED_START_NS
     if not (fell_due_in_downtime and are_feeds_starting):
         return False
 
@@ -217,21 +232,21 @@ def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
     return has_missed_bar and instrument.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
 
 
-def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
+def _has_fresh_price(voting: Voting, instrument: InstrumentState, bar_s: int, now: int) -> bool:
     """Return whether an instrument's last price is recent enough to ask the models about it."""
     price_observed_at = instrument.market.seen_at
-    last_shown = desk.voting.questions.last_shown.get(instrument.name, NEVER_SHOWN)
+    last_shown = voting.questions.last_shown.get(instrument.name, NEVER_SHOWN)
     if price_observed_at > last_shown.observed_at:
         return True
 
     # While the market is closed, a price from its last bar stays current, even if a question has already shown it.
     calendar = instrument.calendar
-    is_closed = calendar is not None and not calendar.is_open(desk.now)
-    are_bars_daily_or_shorter = desk.bar_s <= DAY_S
+    is_closed = calendar is not None and not calendar.is_open(now)
+    are_bars_daily_or_shorter = bar_s <= DAY_S
     if not (is_closed and are_bars_daily_or_shorter):
         return False
-    trading_since_price_ns = instrument.clock.age(price_observed_at, desk.now)
-    return trading_since_price_ns < desk.bar_s * NS_PER_S
+    trading_since_price_ns = instrument.clock.age(price_observed_at, now)
+    return trading_since_price_ns < bar_s * NS_PER_S
 
 
 # Questions on signals, news and requests
@@ -371,9 +386,9 @@ def _ask_about_instrument(
     """Ask about one instrument, unless an entry would be rejected anyway for lack of similar past trades."""
     sections: Sequence[PromptPart] = prompt_sections(desk, instrument)
     if request:
-        sections = list(as_requested(desk, instrument, sections, request))
+        sections = list(as_requested(desk.texts, instrument, sections, request))
     draft = _draft_question(desk, instrument.name, sections, trigger)
-    _mark_shown(desk, draft)
+    _mark_shown(desk.voting, desk.texts, draft)
 
     # A vote that could change nothing is not paid for. It is logged as screened out, with the models that were spared.
     if desk.book.spares_questions and is_unfamiliar(desk, instrument):
@@ -401,16 +416,16 @@ def _ask_about_portfolio(desk: Desk, trigger: Trigger) -> None:
     # The question covers every instrument, so it restarts the cooldown on news for all of them.
     questions.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
     draft = _draft_question(desk, PORTFOLIO, _portfolio_sections(desk), trigger)
-    _mark_shown(desk, draft)
+    _mark_shown(desk.voting, desk.texts, draft)
     _submit(desk, draft)
 
 
-def _mark_shown(desk: Desk, draft: QuestionAsked) -> None:
+def _mark_shown(voting: Voting, texts: Texts, draft: QuestionAsked) -> None:
     """Record the prices that a question shows and mark its texts as read, so that the next one can tell what is new."""
     for section in draft.prompt:
         if type(section) is PricePart:
-            desk.voting.questions.last_shown[section.instrument] = ShownPrice(section.observed_at, section.close)
-            mark_read(desk, section.instrument)
+            voting.questions.last_shown[section.instrument] = ShownPrice(section.observed_at, section.close)
+            mark_read(texts, section.instrument)
 
 
 def _portfolio_sections(desk: Desk) -> list[PromptPart]:

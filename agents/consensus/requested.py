@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
+from quorum.agents.state.ingestion import Texts
 from quorum.market.frame import BAR
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.parts import AccountPart, TermsPart
@@ -16,7 +16,7 @@ from quorum.schemas.events.verdicts import PromptPart, TextPart
 
 
 def as_requested(
-    desk: Desk, instrument: InstrumentState, sections: Sequence[PromptPart], request: AnalysisRequested
+    texts: Texts, instrument: InstrumentState, sections: Sequence[PromptPart], request: AnalysisRequested
 ) -> Iterator[PromptPart]:
     """Yield a prompt's sections, adapted to a person who asks off schedule and about an account of their own."""
     # The person may ask between two bars. The last bar's close is then shown beside the last tick's price.
@@ -29,7 +29,7 @@ def as_requested(
 
     # A text's delay is the time from its publication to its arrival. A scheduled question shows a short one as 0, so
     # that a replay builds the same prompt. This one shows it exactly.
-    delay_s_by_text = {text.id: text.delay_s for text in desk.texts.quotable}
+    delay_s_by_text = {text.id: text.delay_s for text in texts.quotable}
 
     for section in sections:
         if type(section) is AccountPart and request.account:

@@ -95,7 +95,7 @@ def _price_section(desk: Desk, instrument: InstrumentState) -> PricePart:
 def _placeholder_sections(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
     """Yield the sections that fill the placeholders (slots) of the book's prompt, apart from the price and the news."""
     charts = desk.cached(PromptCharts)
-    if context := _context_fields(desk, instrument, charts.slots):
+    if context := _context_fields(desk.book, instrument, charts.slots, desk.now):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **context)
 
     # A placeholder for candles, an indicator or an external series may name another instrument than the question's.
@@ -117,9 +117,8 @@ def _placeholder_sections(desk: Desk, instrument: InstrumentState, price: PriceP
             yield from desk.voting.questions.past_votes.get(votes_key(model, price.instrument), ())
 
 
-def _context_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
+def _context_fields(book: Book, instrument: InstrumentState, slots: frozenset[str], now: int) -> dict[str, Any]:
     """Return the `TermsPart` fields that the prompt's placeholders (`slots`) need, such as time, horizon and costs."""
-    book = desk.book
     features = book.features
     fields: dict[str, Any] = {}
     has_placeholders = bool(slots)
@@ -130,7 +129,7 @@ def _context_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[st
         fields["name"] = as_name(instrument.spec.name)
 
     # The time is rounded down to the minute, because a live question is asked a little later than in its replay.
-    asked_at = desk.now - desk.now % NS_PER_MIN
+    asked_at = now - now % NS_PER_MIN
     until_open_ns = instrument.calendar.opens_at(asked_at) - asked_at if instrument.calendar else 0
     is_market_closed = until_open_ns != 0
     if "time" in slots:
@@ -146,7 +145,7 @@ def _context_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[st
     if "horizon" in slots:
         fields |= _horizon_fields(book)
     if "costs" in slots:
-        fields["round_trip_bps"] = _round_trip_cost_bps(desk, instrument)
+        fields["round_trip_bps"] = _round_trip_cost_bps(book, instrument)
         fields["shortable"] = instrument.is_shortable
     if "rule" in slots:
         fields["rule"] = _strategy_opinion(book, instrument)
@@ -167,10 +166,10 @@ def _horizon_fields(book: Book) -> dict[str, int]:
     return fields
 
 
-def _round_trip_cost_bps(desk: Desk, instrument: InstrumentState) -> float:
+def _round_trip_cost_bps(book: Book, instrument: InstrumentState) -> float:
     """Return the cost of buying and selling an instrument that a prompt states, in basis points to one decimal."""
     # Slippage is left out, because it differs with a backtest's random seed.
-    fee_rate = valuation.fee_rate(desk, instrument, side=1) + valuation.fee_rate(desk, instrument, side=-1)
+    fee_rate = valuation.fee_rate(book, instrument, side=1) + valuation.fee_rate(book, instrument, side=-1)
     cost_bps = float(10_000 * fee_rate)
     return round(10 * cost_bps) / 10
 

@@ -121,7 +121,7 @@ def _on_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[Vot
     # In a second round a model has heard the others. So only its first answer counts towards its accuracy.
     if isinstance(answer, VerdictGiven) and not answer.is_second_round:
         outcomes.record_verdict(desk, answer)
-        rounds.record_verdict(desk, answer)
+        rounds.record_verdict(desk.book, desk.voting, desk.rollout, answer)
         past_votes.record_vote(desk, answer)
 
     results = [*tally.count_answer(desk, answer), *second_round.begin_if_answered(desk, answer.question)]
@@ -157,7 +157,7 @@ def _apply_past_bars(desk: Desk, instrument: InstrumentState, history: HistoryGi
         return
     chart.rebuild_candles(desk, instrument, bars)
     if is_correction:
-        outcomes.restore_past_calls(desk, instrument, history.calls)
+        outcomes.restore_past_calls(desk.book, desk.voting, instrument, history.calls, desk.now)
         outcomes.rescore(desk, instrument, bars)
 
 

@@ -121,7 +121,7 @@ def _recent_stories(desk: Desk, instrument: InstrumentState, last_read_number: i
     Such a story consists of its unread texts alone. A text is unread if it has come since the last question.
     """
     max_read_age_ns = desk.book.text.window_min * NS_PER_MIN
-    max_unread_age_ns = retention_min(desk) * NS_PER_MIN
+    max_unread_age_ns = retention_min(desk.book) * NS_PER_MIN
 
     unread_by_story: dict[int, Story] = {}
     read_by_story: dict[int, Story] = {}

@@ -95,7 +95,7 @@ def expect_votes(desk: Desk, asked: QuestionAsked) -> None:
         question.votes[screening_model] = None
         screening_answer = tally.screening_answers.pop(asked.question, None)
         if screening_answer and _is_countable(screening_answer, question):
-            _record_vote(desk, screening_answer, question)
+            _record_vote(desk.book, desk.voting, screening_answer, question)
 
     # The `shadows` are models on trial, which are asked but have no vote.
     question.votes |= {model: None for model in asked.models if model not in asked.shadows}
@@ -157,7 +157,7 @@ def count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[V
     question = tally.open_questions.get(answer.question)
     if not (question and _is_countable(answer, question)):
         return ()
-    _record_vote(desk, answer, question)
+    _record_vote(desk.book, desk.voting, answer, question)
     have_all_answered = all(question.votes.values())
     if have_all_answered:
         return _close_if_decided(desk, answer.question, question)
@@ -176,15 +176,15 @@ def _is_countable(answer: VerdictGiven | VerdictFailed, question: OpenQuestion) 
     return is_on_time and is_awaited and is_of_this_round
 
 
-def _record_vote(desk: Desk, answer: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
+def _record_vote(book: Book, voting: Voting, answer: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
     """Record a model's answer, or its failure to give one, as its vote on a question."""
     if not isinstance(answer, VerdictGiven):
         failure = as_name(f"{answer.reason}: {answer.detail}" if answer.detail else answer.reason)
         question.votes[answer.model] = _failed_vote(question, answer.model, failure, verdict_id=answer.id)
     elif question.portfolio_instruments:
-        _record_portfolio_vote(answer, question, desk.book.consensus.min_confidence)
+        _record_portfolio_vote(answer, question, book.consensus.min_confidence)
     else:
-        _record_instrument_vote(desk, answer, question)
+        _record_instrument_vote(book, voting, answer, question)
 
 
 def _record_portfolio_vote(verdict: VerdictGiven, question: OpenQuestion, min_confidence: float) -> None:
@@ -208,9 +208,9 @@ def _record_portfolio_vote(verdict: VerdictGiven, question: OpenQuestion, min_co
     )
 
 
-def _record_instrument_vote(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
+def _record_instrument_vote(book: Book, voting: Voting, verdict: VerdictGiven, question: OpenQuestion) -> None:
     """Record a vote on one instrument. A stop or a take-profit that is implausible at the shown price is dropped."""
-    action, confidence = desk.voting.tally.effective_answer(verdict, desk.book.consensus)
+    action, confidence = voting.tally.effective_answer(verdict, book.consensus)
     checked_verdict = verdict
     ignored_levels = ""
     if action != "HOLD":

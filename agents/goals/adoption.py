@@ -82,7 +82,7 @@ def make_goal(
     if len(resting_legs) == len(target.legs):
         _keep_unfinished_exit(instrument, old_goal)
     if resting_legs:
-        _add_resting_legs(desk, instrument, resting_legs, old_goal)
+        _add_resting_legs(instrument, resting_legs, old_goal, desk.now)
 
     # To keep a position that is between two futures contracts, the entry into the next one must still go ahead.
     if instrument.trade and instrument.trade.pending_roll and goal.max_quantity:
@@ -348,7 +348,7 @@ def quantity_after_reduction(instrument: InstrumentState, size: float) -> Decima
 # The resting legs
 
 
-def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], old_goal: Goal) -> None:
+def _add_resting_legs(instrument: InstrumentState, legs: list[Leg], old_goal: Goal, now: int) -> None:
     """Sort a target's legs that wait for a price into three lists of the new goal.
 
     `scale_outs` are limit exits, largest remaining position first. `resting_entries` are still to fill, smallest first.
@@ -363,7 +363,7 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
     base_size = market_size if is_reducing else max(open_size, market_size)
 
     for leg in legs:
-        sized = _rounded_leg(leg, goal.side, instrument.spec.at(desk.now).tick_size)
+        sized = _rounded_leg(leg, goal.side, instrument.spec.at(now).tick_size)
         is_on_goals_side = sized.side == goal.side
 
         # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.

@@ -43,7 +43,9 @@ def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarg
         legs = (replace(legs[0], at=default_auction),)
 
     # Each leg with an auction becomes a separate target, earliest first.
-    timed_legs = [(_next_auction(desk, instrument, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
+    timed_legs = [
+        (_next_auction(instrument, leg.at, desk.bar_s, desk.now), replace(leg, at=None)) for leg in legs if leg.at
+    ]
     if not timed_legs:
         return received
     queue = []
@@ -101,7 +103,7 @@ def requeue_missed_entry(desk: Desk, instrument: InstrumentState) -> None:
     is_unfilled = goal.market_leg is not None and goal.market_leg.quantity > instrument.position_with_entries(goal.side)
     if latest and latest.target.legs and has_auction_passed and is_unfilled:
         # A copy waits for the next auction. Until then, the target in force enters nothing.
-        timing = _next_auction(desk, instrument, auction)
+        timing = _next_auction(instrument, auction, desk.bar_s, desk.now)
         _set_queue(desk, instrument, [replace(latest, timing=timing, is_superseded=False)])
         latest.is_superseded = True
 
@@ -116,17 +118,17 @@ def is_superseded(instrument: InstrumentState) -> bool:
     return latest is not None and latest.is_superseded and instrument.goal.source == "strategy" and not is_rolling
 
 
-def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> AuctionTiming:
+def _next_auction(instrument: InstrumentState, auction: Auction, bar_s: int, now: int) -> AuctionTiming:
     """Return the next opening or closing auction of an instrument's market."""
     calendar = instrument.calendar or always_open()
 
     # The time of a close is its last call, `LAST_CALL_NS` before it. Once that has passed, the next day's counts.
     if auction == "close":
-        return AuctionTiming(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
+        return AuctionTiming(auction, calendar.next_close(now + LAST_CALL_NS - 1) - LAST_CALL_NS)
 
     # In a market without a break, a day's last bar arrives just after the next day has opened. The answer to that bar
     # should not wait a whole day, so an open that is at most a short grace period ago still counts as the next.
-    day_index = calendar.day_opens.searchsorted(desk.now - grace_ns(desk.bar_s))
+    day_index = calendar.day_opens.searchsorted(now - grace_ns(bar_s))
     return AuctionTiming(auction, calendar.day_opens.item(day_index))
 
 

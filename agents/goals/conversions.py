@@ -50,10 +50,10 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
         leg.take_profit = split_level(leg.take_profit, split)
 
 
-def round_legs(desk: Desk, instrument: InstrumentState) -> None:
+def round_legs(instrument: InstrumentState, now: int) -> None:
     """Round the limits and triggers of a goal's legs to a new tick size, always away from the market."""
     goal = instrument.goal
-    tick = instrument.spec.at(desk.now).tick_size
+    tick = instrument.spec.at(now).tick_size
     for leg in (*goal.resting_entries, *goal.filled_entries):
         leg.limit = level_on_tick(leg.limit, tick, -leg.side)
         leg.trigger = level_on_tick(leg.trigger, tick, leg.side)

@@ -22,6 +22,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import ExitState, Trade
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact, plain
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.execution import ExitKind
 
@@ -56,10 +57,10 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
 
     # The ATR is fixed for the life of the position, as soon as it can be measured.
     exit_state = trade.exit_state
-    exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
+    exit_state.atr = exit_state.atr or measured_atr(desk.book, instrument)
 
     # The stop follows the best price since the last decision, even if the price has fallen back since.
-    current = _position_view(desk, instrument, trade, exit_state)
+    current = _position_view(desk.book, instrument, trade, exit_state, desk.now)
     best_price = following.best_price(desk.book.exits, instrument, trade)
     if best_price is not None:
         signed_best_price = trade.side * exact(best_price) or exit_state.first_price  # a price of 0 counts as none
@@ -75,7 +76,7 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
             exit_state.reason = move.reason
             give_up(desk, instrument, exit_state.side, "exit")
             return
-    _watch_next_move(desk, instrument, _position_view(desk, instrument, trade, exit_state))
+    _watch_next_move(desk, instrument, _position_view(desk.book, instrument, trade, exit_state, desk.now))
 
 
 def _tighten_stop(desk: Desk, trade: Trade, view: OpenPosition) -> Decimal:
@@ -95,16 +96,18 @@ def _tighten_stop(desk: Desk, trade: Trade, view: OpenPosition) -> Decimal:
     return stop
 
 
-def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: ExitState) -> OpenPosition:
+def _position_view(
+    book: Book, instrument: InstrumentState, trade: Trade, exit_state: ExitState, now: int
+) -> OpenPosition:
     """Build the view of a position that exit rules receive. Its prices are multiplied by the position's side."""
     side = trade.side
     spec = instrument.spec
     stop = tighter_stop(side, trade.stop, trade.widest_stop)
-    last_price = following.last_price(desk.book.exits, instrument, trade)
+    last_price = following.last_price(book.exits, instrument, trade)
 
     # The position breaks even at the exit price that repays the entry and the costs of both orders. For a long, that
     # is: exit * (1 - exit_cost) = entry * (1 + entry_cost). The costs are shares of the price, negated for a short.
-    costs = desk.book.venue.at(instrument.name)
+    costs = book.venue.at(instrument.name)
     first_price = float(exit_state.first_price)
     entry_cost = side * exact(min(costs.in_bps(spec, first_price, side), MAX_COST_BPS)) / BPS_PER_UNIT
     exit_cost = side * exact(min(costs.in_bps(spec, first_price, -side), MAX_COST_BPS)) / BPS_PER_UNIT
@@ -112,12 +115,12 @@ def _position_view(desk: Desk, instrument: InstrumentState, trade: Trade, exit_s
 
     return OpenPosition(
         position=exit_state,
-        instrument=spec.at(desk.now),
+        instrument=spec.at(now),
         price=side * exact(last_price) if last_price else exit_state.first_price,
         break_even=break_even,
         stop=side * stop if stop else ANY_PRICE,
-        settings=desk.book.exits,
-        now=desk.now,
+        settings=book.exits,
+        now=now,
         clock=instrument.clock,
     )
 

@@ -13,6 +13,7 @@ from quorum.agents.policy.suggested_levels import on_side
 from quorum.agents.state.goals import ExitState, Goal, SizedLeg, Trade
 from quorum.agents.state.orders import Lot, Order, OrderParams
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import Levels
 
@@ -228,7 +229,7 @@ def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot:
 
     # The book's exit rules see prices multiplied by the side, so that higher is always better.
     if desk.exits_in_use:
-        atr = measured_atr(desk, instrument)
+        atr = measured_atr(desk.book, instrument)
         trade.exit_state = ExitState(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:
             text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
@@ -236,26 +237,28 @@ def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot:
 
     # A stop that comes from trailing, the settings or a vote is a bound that no later target may widen.
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
-        trade.widest_stop = _widest_stop(desk, instrument, trade, fill.price)
+        trade.widest_stop = _widest_stop(desk.book, instrument, trade, fill.price, desk.now)
     return trade
 
 
-def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_price: Decimal) -> Decimal | None:
+def _widest_stop(
+    book: Book, instrument: InstrumentState, trade: Trade, fill_price: Decimal, now: int
+) -> Decimal | None:
     """Return the price beyond which no later target may move a new position's stop, or None if there is no such bound.
 
     It is the nearest of the stops that the book's settings, trailing and the vote ask for.
     """
     side = trade.side
-    tick = instrument.spec.at(desk.now).tick_size
+    tick = instrument.spec.at(now).tick_size
 
     distances = []
-    if desk.book.strategy.stop_atr:
-        distances.append(atr_distance(instrument, desk.book.strategy.stop_atr, tick))
-    percents = trade.trail_pct, desk.book.exits.stop_pct
+    if book.strategy.stop_atr:
+        distances.append(atr_distance(instrument, book.strategy.stop_atr, tick))
+    percents = trade.trail_pct, book.exits.stop_pct
     distances += [distance_of(fill_price, exact(percent), tick) for percent in percents if percent]
 
     # The vote's stop counts only if it is on the losing side of the fill.
-    vote = supporting_vote(desk, instrument, side)
+    vote = supporting_vote(instrument, side, now)
     voted_stop = on_side(vote.stop_price, float(fill_price), -side) if vote else None
     if voted_stop:
         distances.append(abs(fill_price - exact(voted_stop)))

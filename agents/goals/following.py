@@ -11,6 +11,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.ledger.money import exact, plain, to_tick
 from quorum.market.frame import BAR
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import Trail
 
@@ -83,11 +84,11 @@ def watch_gain(settings: ExitSettings, instrument: InstrumentState, side: int, l
 
 
 def trailing_distances(
-    desk: Desk, instrument: InstrumentState, strategy_pct: float | None, atr: Decimal
+    book: Book, instrument: InstrumentState, strategy_pct: float | None, atr: Decimal, now: int
 ) -> tuple[Trail, ...]:
     """Return each distance at which a stop trails ticks: the strategy's percentage, and those in the book's `exits`."""
-    settings = desk.book.exits
-    tick = instrument.spec.at(desk.now).tick_size
+    settings = book.exits
+    tick = instrument.spec.at(now).tick_size
 
     # Two settings count in ATRs: the distance, and the gain after which trailing begins. Both wait for a measured ATR.
     distance = plain(to_tick(exact(settings.trail_atr) * atr, tick)) if settings.trail_atr and atr else None

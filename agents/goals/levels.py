@@ -42,7 +42,7 @@ def atr_distance(instrument: InstrumentState, atrs: float, tick: Decimal | None)
 # Entries
 
 
-def set_entry_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price: Decimal) -> None:
+def set_entry_levels(book: Book, instrument: InstrumentState, leg: SizedLeg, price: Decimal, now: int) -> None:
     """Set an entry's expected fill price, and the stop and take-profit that it would have as a new position.
 
     `price` is the last market price.
@@ -62,9 +62,8 @@ def set_entry_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, pri
 
     # A vote for this side may suggest levels too. Its `target_price` is a take-profit.
     requested = _requested_levels(goal, leg)
-    vote = supporting_vote(desk, instrument, side) if instrument.signal.vote else None
-    tick = instrument.spec.at(desk.now).tick_size
-    book = desk.book
+    vote = supporting_vote(instrument, side, now) if instrument.signal.vote else None
+    tick = instrument.spec.at(now).tick_size
     leg.stop = _entry_stop(book, instrument, leg, requested, vote.stop_price if vote else None, tick)
     leg.take_profit = _entry_take_profit(book, instrument, leg, requested, vote.target_price if vote else None, tick)
 
@@ -217,7 +216,7 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
         _apply_levels(instrument, trade, goal.pending_levels, instrument.spec.at(desk.now).tick_size)
         goal.pending_levels = None
     if trade.trail_pct:
-        _trail_stop(desk, instrument, trade)
+        _trail_stop(desk.book, instrument, trade, desk.now)
     trade.best_price = None  # trailing has used it, so the record starts again
 
     # No target can widen the stop that the book's settings or trailing have set.
@@ -286,17 +285,17 @@ def _position_level(
     return level_on_tick(entry_price + direction * distance_of(entry_price, exact(percent), tick), tick, direction)
 
 
-def _trail_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+def _trail_stop(book: Book, instrument: InstrumentState, trade: Trade, now: int) -> None:
     """Let the stop trail the best price by `trail_pct`, and ask for a decision at the price that would move it next."""
     side = trade.side
-    tick = instrument.spec.at(desk.now).tick_size
-    best_price = following.best_price(desk.book.exits, instrument, trade)
+    tick = instrument.spec.at(now).tick_size
+    best_price = following.best_price(book.exits, instrument, trade)
     price = exact(instrument.market.price if best_price is None else best_price)
     stop_ratio = 1 - side * exact(trade.trail_pct) / 100  # a price times this is its stop
 
     # A stop that follows ticks moves in larger steps, or its updates would flood the venue.
     min_move = price_step(price, tick)
-    if following.follows_ticks(desk.book.exits):
+    if following.follows_ticks(book.exits):
         min_move = max(min_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
 
     # The first stop is set at once. Later ones must be at least `min_move` tighter.
@@ -308,7 +307,7 @@ def _trail_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
 
     # The decision comes half a step early, so that the rounding of floats cannot miss the next move.
     next_move_price = float((stop + side * min_move / 2) / stop_ratio)
-    following.watch_gain(desk.book.exits, instrument, side, next_move_price)
+    following.watch_gain(book.exits, instrument, side, next_move_price)
 
 
 def _warn_of_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:

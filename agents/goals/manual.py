@@ -76,7 +76,7 @@ def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
         # The strategy's target becomes the goal again. The last vote would open a position at once if it agrees with
         # that target or overrules it. In that case the voted side is locked, and may not enter until the next vote.
         voted_side = SIDES[signal.vote.action] if signal.vote else 0
-        would_vote_open = voted_side == wanted_side or sources.vote_overrules(desk, instrument)
+        would_vote_open = voted_side == wanted_side or sources.vote_overrules(desk.book, instrument, desk.now)
         signal.locked_side = voted_side if would_vote_open else 0
         sources.return_to_strategy(desk, instrument)
     elif wanted_side:

@@ -26,6 +26,7 @@ from quorum.agents.state.goals import PriceLevel, SizedLeg
 from quorum.agents.state.memory import Totals
 from quorum.ledger.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp
 from quorum.schemas.zones import DAY_S
@@ -126,7 +127,7 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
     rejection = None
     base_by_side: dict[int, tuple[float, Decimal]] = {}
     for leg in goal.entries:
-        set_entry_levels(desk, instrument, leg, price)
+        set_entry_levels(desk.book, instrument, leg, price, desk.now)
 
         # The first leg on a side builds on the open position.
         position = keepable_position(instrument, leg.side)
@@ -281,7 +282,7 @@ def _scalings(
             yield "conviction", vote_conviction, vote_conviction
 
         # Low confidence halves the entry. The margin is for rounding: three votes of 0.7 average 0.6999999999999998.
-        vote = supporting_vote(desk, instrument, side)
+        vote = supporting_vote(instrument, side, desk.now)
         confidence = vote.confidence if vote else vote_conviction
         if confidence < limits.confidence_threshold - 1e-9:
             yield "confidence_threshold", limits.confidence_threshold, 0.5
@@ -311,7 +312,7 @@ def _size_full_position(
     # The other two methods divide a budget of risk by the risk of one unit, which is a distance in price.
     if limits.sizing == "volatility":
         budget_pct = limits.target_volatility_pct
-        price_risk = _yearly_volatility(desk, instrument)
+        price_risk = _yearly_volatility(desk.book, instrument, desk.bar_s)
     else:
         budget_pct = limits.risk_per_trade_pct
         stop, _ = entry_protection(instrument, leg)
@@ -382,7 +383,7 @@ def _why_only_probe(totals: Totals, limits: RiskSettings) -> str:
     return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
 
 
-def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Rejection:
+def _yearly_volatility(book: Book, instrument: InstrumentState, bar_s: int) -> float | Rejection:
     """Return the annualized standard deviation of the price, or a rejection if it is unmeasured or next to nothing."""
     per_bar = sqrt(instrument.market.variance) * instrument.market.price
     rejection = _why_unmeasured(instrument, VOLATILITY_BARS, per_bar)
@@ -392,9 +393,9 @@ def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Rejec
     # The deviation grows with the square root of the number of bars in a year. Bars within a day count trading hours,
     # daily bars count trading days, and longer ones count calendar time.
     calendar = instrument.calendar
-    days_per_year = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
-    seconds_per_day = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
-    return per_bar * sqrt(days_per_year * seconds_per_day / desk.bar_s)
+    days_per_year = book.periods_per_year if bar_s <= DAY_S else 365
+    seconds_per_day = calendar.usual_day // NS_PER_S if calendar and bar_s < DAY_S else DAY_S
+    return per_bar * sqrt(days_per_year * seconds_per_day / bar_s)
 
 
 def loss_at_stop(
@@ -413,7 +414,7 @@ def loss_at_stop(
         distance = float(stop.distance or ZERO)
 
     # Both the entry and the exit pay fees and slippage.
-    fee_rates = float(valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
+    fee_rates = float(valuation.fee_rate(desk.book, instrument, 1) + valuation.fee_rate(desk.book, instrument, -1))
     cost_rate = fee_rates + 2 * desk.book.venue.slippage_bps / 10_000
 
     # The market runs through a very near stop, so that counts as farther away.

@@ -24,6 +24,7 @@ from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
 from quorum.market.bars import LATE_BARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.parts import SIDES
@@ -59,9 +60,9 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
             _apply_late_target(desk, instrument, received, equity)
 
 
-def forget_epoch(desk: Desk) -> None:
+def forget_epoch(target_watermarks: TargetWatermarks) -> None:
     """Accept targets of any epoch again, in case a wrong one has locked the strategy out."""
-    desk.target_watermarks.epoch = 0
+    target_watermarks.epoch = 0
 
 
 def _without_ended_side(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
@@ -148,7 +149,9 @@ def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTar
         received.cause = wanted.id
 
     # If the strategy is not in control, the next decision checks whether this target gives control back to it.
-    if instrument.goal.source == "strategy" and not (instrument.signal.vote and vote_overrules(desk, instrument)):
+    if instrument.goal.source == "strategy" and not (
+        instrument.signal.vote and vote_overrules(desk.book, instrument, desk.now)
+    ):
         make_goal(desk, instrument, received, equity)
     else:
         agenda.mark_dirty(desk, instrument)
@@ -253,10 +256,10 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
             agenda.mark_dirty(desk, instrument.routed_listing)
 
 
-def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
+def vote_overrules(book: Book, instrument: InstrumentState, now: int) -> bool:
     """Return whether the models' vote, instead of the strategy, sets an instrument's position."""
-    vote = votes.current_vote(instrument.signal, desk.now)
-    settings = desk.book.strategy
+    vote = votes.current_vote(instrument.signal, now)
+    settings = book.strategy
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory":
         return False
     if NOT_CURRENT in instrument.restrictions:  # a future whose turn has not come
@@ -266,7 +269,7 @@ def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
 
     # A vote on one instrument never takes over a portfolio's weight.
     latest = instrument.signal.latest_target
-    if desk.book.has_portfolio or (latest and latest.unit == "weight"):
+    if book.has_portfolio or (latest and latest.unit == "weight"):
         return False
 
     # If the strategy wants the vote's side anyway, it stays in charge, with its size and levels.
@@ -283,7 +286,7 @@ def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
     has_strategy = desk.book.strategy.rule != "none"
 
     # An override lasts as long as its vote. Without a strategy, the position stays until the next vote.
-    if vote and vote_overrules(desk, instrument):
+    if vote and vote_overrules(desk.book, instrument, desk.now):
         if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
             _make_goal_of_vote(desk, instrument, vote)
         if has_strategy:
@@ -294,7 +297,7 @@ def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
     trade = instrument.trade
     if vote is None or trade is None or trade.ended_by:  # no vote, no position, or one that is being closed anyway
         return
-    if votes.demands_close(desk, instrument, trade.side):
+    if votes.demands_close(desk.book, instrument, trade.side, desk.now):
         _end_opposed_trade(instrument, trade, vote)
 
 

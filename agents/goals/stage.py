@@ -125,9 +125,9 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
     """Adapt an instrument's goal to new settings. An open position keeps its stop and its take-profit."""
     # The limits and the tick size may have changed.
     progress.reset_entry_sizes(instrument)
-    conversions.round_legs(desk, instrument)
+    conversions.round_legs(instrument, desk.now)
     if instrument is instrument.primary:  # a symbol's listings share one vote
-        _adapt_vote(desk, instrument, old_book)
+        _adapt_vote(desk.book, instrument, old_book, desk.now)
 
     # A goal ends with the setting that allowed its source.
     source = instrument.goal.source
@@ -153,14 +153,14 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
         desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 
 
-def _adapt_vote(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:
+def _adapt_vote(book: Book, instrument: InstrumentState, old_book: Book, now: int) -> None:
     """Drop the last vote if the voters have changed. Otherwise give it the new lifetime, unless it has expired."""
     signal = instrument.signal
-    if voting_setup(old_book) != voting_setup(desk.book):
+    if voting_setup(old_book) != voting_setup(book):
         signal.vote = None
     elif signal.vote:
-        ends_at = instrument.clock.after(signal.vote.observed_at, desk.book.strategy.bias_ttl_min * NS_PER_MIN)
-        signal.vote_ends_at = ends_at if desk.now < signal.vote_ends_at else 0
+        ends_at = instrument.clock.after(signal.vote.observed_at, book.strategy.bias_ttl_min * NS_PER_MIN)
+        signal.vote_ends_at = ends_at if now < signal.vote_ends_at else 0
 
 
 def _level_settings(book: Book) -> tuple[float | None, ...]:

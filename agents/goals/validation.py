@@ -6,7 +6,11 @@ Each function returns the problem in words for the user, or an empty string if t
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import closes_at_market
 from quorum.agents.goals.sizer import max_target_size
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS
+from quorum.agents.state.goals import TargetWatermarks
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated, Unit
 from quorum.schemas.fields import MIN_PRICE
 
@@ -17,31 +21,31 @@ LEVEL_PCT_RANGE = 100 * MIN_PRICE, 99.999999
 
 def why_refused(desk: Desk, event: TargetsStated) -> str:
     """Return why a strategy's set of targets is invalid or out of date, or an empty string if it can be used."""
-    problem = _why_wrong_sender_or_time(desk, event)
+    problem = _why_wrong_sender_or_time(desk.book, desk.target_watermarks, event, desk.now)
     for target in event.targets:
-        problem = problem or _why_target_invalid(desk, target, event.unit)
+        problem = problem or _why_target_invalid(desk.book, desk.limits, desk.instruments, target, event.unit)
     return problem
 
 
-def _why_wrong_sender_or_time(desk: Desk, event: TargetsStated) -> str:
+def _why_wrong_sender_or_time(book: Book, target_watermarks: TargetWatermarks, event: TargetsStated, now: int) -> str:
     """Return why targets come from the wrong program or the wrong time, or an empty string if they do not."""
     # Targets say what they answer. The strategy that Quorum runs for the book puts the `seq` of the last journal record
     # that it has read in `saw`. Another program leaves that 0, and puts the end of its newest bar in `bar_end`.
     is_from_books_strategy = event.saw != 0
-    settings = desk.book.strategy
+    settings = book.strategy
     takes_any_program = settings.rule == "external"
     is_expected_sender = takes_any_program or (settings.is_hosted and is_from_books_strategy)
     if not is_expected_sender:
         return "the book takes no targets from another program; set `strategy.rule: external`"
     if not (is_from_books_strategy or event.bar_end):
         return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
-    if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
+    if event.saw >= event.seq or event.bar_end > now + MAX_LAG_NS:
         return "they name a bar or a journal record of the future"
 
     # Of two copies of a program, the one with the higher epoch is obeyed. An epoch far in the future is refused,
     # since it would lock out every later start.
-    watermarks = desk.target_watermarks
-    if event.epoch > desk.now + MAX_LAG_NS:
+    watermarks = target_watermarks
+    if event.epoch > now + MAX_LAG_NS:
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < watermarks.epoch:
         epoch = watermarks.epoch
@@ -57,20 +61,22 @@ def _why_wrong_sender_or_time(desk: Desk, event: TargetsStated) -> str:
     return "a newer answer or new settings have replaced them" if is_older else ""
 
 
-def _why_target_invalid(desk: Desk, target: Target, unit: Unit) -> str:
+def _why_target_invalid(
+    book: Book, limits: RiskSettings, instruments: dict[str, InstrumentState], target: Target, unit: Unit
+) -> str:
     """Return why this book cannot trade a target, or an empty string if it can."""
     name = target.instrument
-    if name not in desk.instruments:
+    if name not in instruments:
         return f"the book does not trade {name}"
     problem = why_legs_invalid(target.legs)
     if problem:
         return f"{name} has {problem}"
 
-    max_size = max_target_size(desk.limits) if unit == "fraction" else MAX_WEIGHT
+    max_size = max_target_size(limits) if unit == "fraction" else MAX_WEIGHT
     for leg in target.legs:
         if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
             return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
-        if leg.at and desk.book.execution.rests:
+        if leg.at and book.execution.rests:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
         if not abs(leg.size) <= max_size:  # also for NaN
             return f"{name} has the size {leg.size:g}; a {unit} is from -{max_size} to {max_size}"

@@ -18,6 +18,7 @@ from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import QuestionAsked
@@ -34,9 +35,9 @@ def reason_of(vote: ConsensusReached) -> TradeReason:
     return TradeReason(text, vote.observed_at, vote.id)
 
 
-def supporting_vote(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReached | None:
+def supporting_vote(instrument: InstrumentState, side: int, now: int) -> ConsensusReached | None:
     """Return the current vote if it is for this side and may affect the entry's size and levels; otherwise None."""
-    vote = current_vote(instrument.signal, desk.now)
+    vote = current_vote(instrument.signal, now)
     if vote is None or SIDES[vote.action] != side:
         return None
 
@@ -52,7 +53,7 @@ def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
         return 1.0
 
     # An entry that the models do not support gets half its size.
-    vote = supporting_vote(desk, instrument, side)
+    vote = supporting_vote(instrument, side, desk.now)
     if vote is None:
         return 0.5
     return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint)
@@ -63,21 +64,21 @@ def _needs_support(book: Book) -> bool:
     return book.strategy.mode != "advisory" and not book.votes_on_weights
 
 
-def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
+def vetoes(book: Book, instrument: InstrumentState, side: int, now: int) -> bool:
     """Return whether the models' vote forbids entries on this side, which also cancels working ones."""
-    vote = current_vote(instrument.signal, desk.now)
+    vote = current_vote(instrument.signal, now)
     if vote is None or instrument.goal.is_manual:
         return False
     if SIDES[vote.action] == -side:
         return True
 
     # With the setting `hold_exits`, HOLD means to be flat.
-    return vote.action == "HOLD" and desk.book.strategy.hold_exits and _needs_support(desk.book)
+    return vote.action == "HOLD" and book.strategy.hold_exits and _needs_support(book)
 
 
-def demands_close(desk: Desk, instrument: InstrumentState, side: int) -> bool:
+def demands_close(book: Book, instrument: InstrumentState, side: int, now: int) -> bool:
     """Return whether the models' vote requires closing the position on this side."""
-    return _needs_support(desk.book) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
+    return _needs_support(book) and instrument.goal.unit == "fraction" and vetoes(book, instrument, side, now)
 
 
 def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
@@ -85,7 +86,7 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     # A manual trade and a futures roll need no support in any mode.
     is_rolling = instrument.trade and instrument.trade.pending_roll
     if not _needs_support(desk.book) or instrument.goal.is_manual or is_rolling:
-        return not vetoes(desk, instrument, side)
+        return not vetoes(desk.book, instrument, side, desk.now)
 
     # The vote must be for this side. If the position has ended since, as at a stop, only a new vote may reopen it.
     vote = current_vote(instrument.signal, desk.now)
@@ -102,9 +103,9 @@ def _waits_for_vote(book: Book, instrument: InstrumentState) -> bool:
     return book.waits_for_votes and not (instrument.goal.is_manual or is_rolling)
 
 
-def _price_stale_at(desk: Desk, instrument: InstrumentState) -> int:
+def _price_stale_at(limits: RiskSettings, instrument: InstrumentState) -> int:
     """Return the last time at which risk still accepts an instrument's present price, with a second to spare."""
-    return instrument.clock.after(instrument.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
+    return instrument.clock.after(instrument.market.priced_at, (limits.max_price_age_s - 1) * NS_PER_S)
 
 
 def premarket_question_at(desk: Desk, instrument: InstrumentState) -> int:
@@ -115,7 +116,7 @@ def premarket_question_at(desk: Desk, instrument: InstrumentState) -> int:
         return 0
 
     # The vote is worth waiting for only if it is asked before the open, and before the last price goes stale.
-    latest_useful_at = min(primary.calendar.opens_at(desk.now), _price_stale_at(desk, primary))
+    latest_useful_at = min(primary.calendar.opens_at(desk.now), _price_stale_at(desk.limits, primary))
     return schedule.next_at if desk.now < schedule.next_at < latest_useful_at else 0
 
 
@@ -139,7 +140,7 @@ def entry_waits_until(desk: Desk, instrument: InstrumentState) -> int:
 
     # The wait allows for a late bar and for the voters' deadline, but ends before the last price goes stale.
     vote_due_at = asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S
-    until = min(vote_due_at, _price_stale_at(desk, primary))
+    until = min(vote_due_at, _price_stale_at(desk.limits, primary))
     return until if desk.now < until else 0
 
 

@@ -148,11 +148,11 @@ def bars_needed(book: Book) -> int:
     return book.features.atr
 
 
-def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
+def measured_atr(book: Book, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
     market = instrument.primary.market
     tick_size = float(instrument.spec.tick_size or 0)
-    is_reliable = market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick_size
+    is_reliable = market.bars >= book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick_size
     return exact(market.atr) if is_reliable else ZERO
 
 

@@ -13,7 +13,7 @@ from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_S
 
 
-def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
+def is_bar_due(instrument: InstrumentState, bar_s: int, now: int) -> bool:
     """Return whether an instrument's bar has just ended but not yet arrived, so that a decision should wait for it.
 
     A bar that is built from ticks arrives with the first tick after its end.
@@ -28,9 +28,8 @@ def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
     if last_kind == BAR and not sends_live_bars:
         return False
 
-    now = desk.now
-    bar_ns = desk.bar_s * NS_PER_S
-    max_wait_ns = grace_ns(desk.bar_s)
+    bar_ns = bar_s * NS_PER_S
+    max_wait_ns = grace_ns(bar_s)
 
     # Bars follow one another from the start of the first one that has not closed. Find the last that has ended by now.
     unclosed_bar_start = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
@@ -90,7 +89,7 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
             continue
 
         # Its bar has just ended, or another instrument's bar has just arrived and is newer than its last price.
-        if is_bar_due(desk, instrument):
+        if is_bar_due(instrument, desk.bar_s, desk.now):
             return True
         if has_other_bar_just_arrived and trading_ns_between(market.priced_at, newest_bar_end) > 0:
             return True

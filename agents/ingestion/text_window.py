@@ -14,6 +14,7 @@ from quorum.agents.text.headlines import features_of, may_differ
 from quorum.agents.text.similarity import are_similar
 from quorum.market.calendar import Clock
 from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, Event, by_text_key
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.texts import NewsPublished
 
@@ -52,10 +53,10 @@ def is_about_other_subject(desk: Desk, key: str) -> bool:
     return key != MARKET and key not in desk.cached(_instruments_by_text_key)
 
 
-def retention_min(desk: Desk) -> int:
+def retention_min(book: Book) -> int:
     """Return for how many trading minutes a text is kept for the voters to read."""
     # Two intervals allow for one missed question.
-    return max(desk.book.text.window_min, 2 * desk.book.analysts.every_min)
+    return max(book.text.window_min, 2 * book.analysts.every_min)
 
 
 def _is_older_than(desk: Desk, observed_at: int, trading_minutes: int) -> bool:
@@ -90,7 +91,7 @@ def store_for_prompts(desk: Desk, event: Event, source: str, text: str) -> None:
 def _make_room_for_text(desk: Desk) -> None:
     """Drop the texts that are too old for prompts to quote, and one more if their list is still full."""
     texts = desk.texts.quotable  # oldest first
-    while texts and _is_older_than(desk, texts[0].observed_at, retention_min(desk)):
+    while texts and _is_older_than(desk, texts[0].observed_at, retention_min(desk.book)):
         texts.pop(0)
 
     capacity = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.instrument_list)), MAX_QUOTABLE_TEXTS)
@@ -133,9 +134,9 @@ def _mark_unread(desk: Desk, text: QuotableText) -> None:
     text.number = texts.last_number
 
 
-def mark_read(desk: Desk, instrument: str) -> None:
+def mark_read(texts: Texts, instrument: str) -> None:
     """Mark all texts so far about an instrument as read by the voters, so that the next prompt can say what is new."""
-    desk.texts.bookmarks[instrument] = Bookmark(desk.texts.last_number)
+    texts.bookmarks[instrument] = Bookmark(texts.last_number)
 
 
 def release_to_voters(desk: Desk, event: NewsVetted) -> None:
@@ -196,20 +197,20 @@ def _story_number_of(new_text: QuotableText, recent_texts: list[QuotableText]) -
     return new_text.number
 
 
-def withdraw(desk: Desk, text: ComparedText) -> None:
+def withdraw(texts: Texts, text: ComparedText) -> None:
     """Remove a text that was vetted before from the average sentiment and from prompts."""
     # A sentiment does not carry its text's id, so it is found by its values.
-    sentiments = desk.texts.sentiments
+    sentiments = texts.sentiments
     for sentiment in sentiments:
         if (sentiment.observed_at, sentiment.key, sentiment.score) == (text.observed_at, text.key, text.sentiment):
             sentiments.remove(sentiment)
             break
-    withhold_from_prompts(desk, text.id)
+    withhold_from_prompts(texts, text.id)
 
 
-def withhold_from_prompts(desk: Desk, text_id: str) -> None:
+def withhold_from_prompts(texts: Texts, text_id: str) -> None:
     """Keep a news item or a tweet out of all later prompts."""
-    for text in desk.texts.quotable:
+    for text in texts.quotable:
         if text.id == text_id:
             text.is_vetted = False
 

@@ -20,6 +20,7 @@ from quorum.agents.text.headlines import adds_nothing, is_retelling, may_differ
 from quorum.agents.text.injection import MIN_FLAGGED_SCORE
 from quorum.agents.text.similarity import are_similar, is_contained_in_any
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.texts import TextSettings
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -69,9 +70,9 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
     return vetted_events
 
 
-def compares_by_similarity(desk: Desk) -> bool:
+def compares_by_similarity(book: Book) -> bool:
     """Return whether the book compares texts for similarity, and not only for identical wording."""
-    settings = desk.book.text
+    settings = book.text
     return bool(settings.similar_pct or settings.corroborate_min or settings.meaning_pct)
 
 
@@ -96,7 +97,7 @@ def _apply_filters(desk: Desk, event: Event, source: str, headline: str, full_te
 
     is_article = isinstance(event, NewsPublished)
     examination = examine(
-        full_text, headline, is_article=is_article, compares_by_similarity=compares_by_similarity(desk)
+        full_text, headline, is_article=is_article, compares_by_similarity=compares_by_similarity(desk.book)
     )
     if not examination.has_words:
         return [desk.emit(NewsDiscarded, event.key, event.id, source=source, reason="empty")]
@@ -377,7 +378,7 @@ def recheck_price_claims(desk: Desk) -> None:
             continue
 
         texts.vetted = [other for other in texts.vetted if other.id != text.id]
-        text_window.withdraw(desk, text)
+        text_window.withdraw(desk.texts, text)
         _flag(desk, text, excerpt, "no_price_move", move.phrase, move_pct=actual_pct, was_vetted=True)
 
 
@@ -432,7 +433,7 @@ def _accept(desk: Desk, cause: Event, text: ComparedText, *, has_waited: bool) -
 
     `cause` is the text's event. For a text that has waited, it is the second source or the person's approval.
     """
-    if compares_by_similarity(desk):
+    if compares_by_similarity(desk.book):
         text.flag_reason = ""
         text.expires_at = 0
         desk.texts.vetted.append(text)

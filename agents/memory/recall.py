@@ -17,8 +17,10 @@ from quorum.agents.memory.history import TradeHistory, weighted_win_rate
 from quorum.agents.memory.search import matches
 from quorum.agents.memory.situation import patterns_of, situation_vector
 from quorum.agents.policy.rejections import Rejection
+from quorum.agents.state.memory import Memory
 from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import RagSettings, name_of
 from quorum.schemas.events.decisions import Checked
 from quorum.schemas.events.parts import SIDES
@@ -115,7 +117,7 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int) -> MemoryChe
     if desk.book.rag:
         check = _check_similar_trades(history_of(desk), situation, desk.book.rag, desk.now)
     if check.rejection is None and desk.book.lessons.is_on:
-        return MemoryCheck(_rejection_by_lesson(desk, situation, side), check.passed)
+        return MemoryCheck(_rejection_by_lesson(desk.book, desk.memory, situation, side), check.passed)
     return check
 
 
@@ -151,10 +153,10 @@ def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int)
     return situation_now(desk, instrument, side)
 
 
-def _rejection_by_lesson(desk: Desk, situation: Situation, side: int) -> Rejection | None:
+def _rejection_by_lesson(book: Book, memory: Memory, situation: Situation, side: int) -> Rejection | None:
     """Return a rejection if an entry's conditions match `lessons.avoid`, or a learned lesson that is in force."""
-    blocks = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
-    for lesson_id, lesson in desk.memory.lessons.open_lessons.items():
+    blocks = [("lessons.avoid", conditions) for conditions in book.lessons.avoid]
+    for lesson_id, lesson in memory.lessons.open_lessons.items():
         if lesson.status == "in force":
             blocks.append((f"lesson {lesson_id}", lesson.proposal.conditions))
 

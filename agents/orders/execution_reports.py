@@ -79,7 +79,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_
     is_cut_to_cash = cancel_reason == NO_CASH and instrument.position_on(order.params.side) != 0
     is_expected = order.is_canceling or has_expired or is_priced_again or is_cut_to_cash
     if not is_expected and is_needed(instrument, order):
-        _back_off(desk, instrument.orders, order)
+        _back_off(instrument.orders, order, desk.now, desk.seq)
 
     # The instrument's orders need a review, unless the book itself has canceled a stop or a take-profit. But if it
     # has canceled a triggered stop that stalled, an exit must now close the rest.
@@ -89,7 +89,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_
     return order
 
 
-def _back_off(desk: Desk, orders: Orders, rejected: Order) -> None:
+def _back_off(orders: Orders, rejected: Order, now: int, seq: int) -> None:
     """Set when a rejected order may be sent again: first at once, and then after a wait that doubles each time."""
     # Rejections are counted by the order's role. A stop or take-profit that was to replace one that still works is
     # counted apart, as a "move", because the position is still protected.
@@ -99,12 +99,12 @@ def _back_off(desk: Desk, orders: Orders, rejected: Order) -> None:
 
     if previous is None or rejected.placed_at > previous.until + MAX_BACKOFF_S * NS_PER_S:
         # This is the first rejection, or the first for a long time.
-        orders.backoffs[kind] = Backoff(count=1, seq=desk.seq, until=desk.now)
+        orders.backoffs[kind] = Backoff(count=1, seq=seq, until=now)
     elif rejected.seq > previous.seq:
         # The order was sent after the previous rejection. Orders that were already working then count as one with it.
         max_wait_s = MAX_EXIT_BACKOFF_S if kind == "exit" else MAX_BACKOFF_S
         wait_s = min(1 << previous.count, max_wait_s)
-        orders.backoffs[kind] = Backoff(count=previous.count + 1, seq=desk.seq, until=desk.now + wait_s * NS_PER_S)
+        orders.backoffs[kind] = Backoff(count=previous.count + 1, seq=seq, until=now + wait_s * NS_PER_S)
 
 
 def is_needed(instrument: InstrumentState, order: Order) -> bool:
@@ -129,7 +129,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
         return
     orders = instrument.orders
     if order.params.role == "entry":
-        _add_to_lot(desk, instrument, fill)
+        _add_to_lot(instrument, fill, desk.now)
     order.open_quantity = max(order.open_quantity - fill.quantity, ZERO)
     order.has_filled = True
 
@@ -148,7 +148,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
     shrink_lots_to_position(instrument, first_entry_id=order.protects)
 
 
-def _add_to_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> None:
+def _add_to_lot(instrument: InstrumentState, fill: OrderFilled, now: int) -> None:
     """Add an entry's booked fill to its lot, as far as it has opened a position and not closed an opposite one."""
     entry_id = fill.order
     lots = instrument.orders.lots
@@ -166,7 +166,7 @@ def _add_to_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> N
         lots[entry_id] = lots.pop(entry_id)
     lot.quantity += opened_quantity
     if lot.stop or lot.take_profit:
-        _fix_levels(instrument.orders, lot, fill, instrument.spec.at(desk.now).tick_size)
+        _fix_levels(instrument.orders, lot, fill, instrument.spec.at(now).tick_size)
 
 
 def _fix_levels(orders: Orders, lot: Lot, fill: OrderFilled, tick: Decimal | None) -> None:

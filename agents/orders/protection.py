@@ -14,6 +14,7 @@ from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.goals import PriceLevel, Trade
 from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole, role_name
 
 
@@ -28,7 +29,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
     forget_closed_lots(desk, instrument)
     for entry_id, lot in list(orders.lots.items()):
         if lot.quantity != 0 and instrument.trade:
-            _copy_trade_levels(desk, instrument, instrument.trade, entry_id)
+            _copy_trade_levels(desk.book, instrument, instrument.trade, entry_id, desk.now)
 
         # A lot that wants no protective order may still have one to cancel.
         wants_protection = lot.stop or lot.take_profit
@@ -44,7 +45,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
             cancel(desk, instrument, order, "position closed")
 
 
-def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, entry_id: str) -> None:
+def _copy_trade_levels(book: Book, instrument: InstrumentState, trade: Trade, entry_id: str, now: int) -> None:
     """Give an open lot the stop and take-profit of the whole position. An add that came with a nearer stop keeps it."""
     lot = instrument.orders.lots[entry_id]
     stop = tighter_stop(lot.side, trade.stop, trade.stops_by_entry.get(entry_id))
@@ -53,9 +54,9 @@ def _copy_trade_levels(desk: Desk, instrument: InstrumentState, trade: Trade, en
 
     # `trails` tell a simulated venue how to move the stop within a bar. Only `exits.follow: ticks` uses them.
     lot.trails = ()
-    if follows_ticks(desk.book.exits):
+    if follows_ticks(book.exits):
         atr = trade.exit_state.atr if trade.exit_state else ZERO
-        lot.trails = trailing_distances(desk, instrument, trade.trail_pct, atr)
+        lot.trails = trailing_distances(book, instrument, trade.trail_pct, atr, now)
 
 
 def forget_closed_lots(desk: Desk, instrument: InstrumentState) -> None:

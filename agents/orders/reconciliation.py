@@ -275,7 +275,7 @@ def _cancel_forbidden_entries(desk: Desk, instrument: InstrumentState) -> None:
             continue
         if reason:
             cancel(desk, instrument, order, reason)
-        elif desk.has_voters and votes.vetoes(desk, instrument, order.params.side):
+        elif desk.has_voters and votes.vetoes(desk.book, instrument, order.params.side, desk.now):
             cancel(desk, instrument, order, VETOED)
 
 

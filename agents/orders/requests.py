@@ -10,6 +10,7 @@ from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Lot, Order, OrderParams
 from quorum.ledger.money import distance_on_tick, level_on_tick
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
 
@@ -29,7 +30,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
         is_post_only=request.post_only,
         awaits_auction_until=request.place_from if request.auction else 0,
     )
-    instrument.orders.lots[request.id] = _new_lot(desk, entry, approval)
+    instrument.orders.lots[request.id] = _new_lot(desk.book, entry, approval, desk.now)
     desk.open_entries[request.id] = None
     agenda.activate(desk, instrument)
 
@@ -80,7 +81,7 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
     )
 
 
-def _new_lot(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
+def _new_lot(book: Book, entry: OrderIntent, approval: TradeApproved, now: int) -> Lot:
     """Build the empty lot that an approved entry will fill."""
     instrument = entry.instrument
 
@@ -89,10 +90,10 @@ def _new_lot(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     lot = Lot(entry.params.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
     # A stop that trails the ticks is moved by the venue, so it must know its distance from the start.
-    if following.follows_ticks(desk.book.exits):
+    if following.follows_ticks(book.exits):
         levels = instrument.goal.levels if entry.leg is instrument.goal.market_leg else entry.leg.levels
         trail_pct = levels.trail_pct if levels else None
-        lot.trails = following.trailing_distances(desk, instrument, trail_pct, measured_atr(desk, instrument))
+        lot.trails = following.trailing_distances(book, instrument, trail_pct, measured_atr(book, instrument), now)
     return lot
 
 

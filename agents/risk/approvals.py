@@ -87,7 +87,7 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
         side = confirmation.leg_key.side
         if confirmation.leg_key not in wanted_legs:
             _end_confirmation(desk, instrument, confirmation, Rejection("a newer proposal takes its place"))
-        elif votes.vetoes(desk, instrument, side):
+        elif votes.vetoes(desk.book, instrument, side, desk.now):
             _end_confirmation(desk, instrument, confirmation, Rejection(VETOED))
         elif instrument.position_with_entries(side) != confirmation.position_when_asked:
             _end_confirmation(desk, instrument, confirmation, Rejection("the position has changed since"))

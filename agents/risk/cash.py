@@ -100,7 +100,7 @@ def _expected_cost(desk: Desk, instrument: InstrumentState, signed_quantity: Dec
     if instrument.spec.kind != "spot":
         return ZERO
     notional = signed_quantity * valuation.unit_value(desk, instrument, price)
-    fee_rate = valuation.fee_rate(desk, instrument, 1 if signed_quantity > ZERO else -1)
+    fee_rate = valuation.fee_rate(desk.book, instrument, 1 if signed_quantity > ZERO else -1)
     slippage_rate = exact(desk.book.venue.slippage_bps) / 10_000
     return notional + abs(notional) * (fee_rate + slippage_rate)
 

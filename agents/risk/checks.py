@@ -24,7 +24,8 @@ from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick,
 from quorum.ledger.rates import MAX_RATE_AGE_NS
 from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
-from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.risk import USUAL_PRICE_AGE_S, RiskSettings
 from quorum.schemas.events.decisions import Checked
 
 
@@ -119,7 +120,7 @@ def _check_loss_breaker(breaker_name: str, desk: Desk, _: OrderIntent) -> CheckR
     restriction = desk.breakers.restrictions.get(breaker_name)
     blocks_entries = restriction is not None and restriction.response in ("stop", "close")
     max_loss_pct = desk.book.breakers.limit(breaker_name)
-    return CheckResult(not blocks_entries, f"{max_loss_pct:g}", f"{loss_pct_of(desk, breaker_name):.4f}")
+    return CheckResult(not blocks_entries, f"{max_loss_pct:g}", f"{loss_pct_of(desk.breakers, breaker_name):.4f}")
 
 
 def _check_restricted_list(desk: Desk, entry: OrderIntent) -> CheckResult | None:
@@ -186,15 +187,25 @@ def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
 
 def _check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_last_bps` basis points of the last price."""
-    return _check_collar(desk, entry, exact(entry.instrument.market.price), desk.decimal_limits["collar_last_bps"])
+    return _check_collar(
+        desk.limits, entry, exact(entry.instrument.market.price), desk.decimal_limits["collar_last_bps"], desk.now
+    )
 
 
 def _check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_mid_bps` basis points of the middle between bid and ask."""
-    return _check_collar(desk, entry, _mid_price(desk, entry.instrument), desk.decimal_limits["collar_mid_bps"])
+    return _check_collar(
+        desk.limits,
+        entry,
+        _mid_price(desk.limits, entry.instrument, desk.now),
+        desk.decimal_limits["collar_mid_bps"],
+        desk.now,
+    )
 
 
-def _check_collar(desk: Desk, entry: OrderIntent, reference_price: Decimal, max_bps: Decimal) -> CheckResult:
+def _check_collar(
+    limits: RiskSettings, entry: OrderIntent, reference_price: Decimal, max_bps: Decimal, now: int
+) -> CheckResult:
     """Check that an order's price is within `max_bps` basis points of a reference price, which is 0 if unknown."""
     if reference_price == 0:
         return CheckResult(is_passed=False, limit_value=figure(max_bps), value="no fresh quote")
@@ -206,7 +217,7 @@ def _check_collar(desk: Desk, entry: OrderIntent, reference_price: Decimal, max_
 
     # The order's price is its limit, else the quote that it would hit, else the last price.
     market_price = exact(entry.instrument.market.price)
-    if quote := _fresh_quote(desk, entry.instrument):
+    if quote := _fresh_quote(limits, entry.instrument, now):
         bid, ask = quote
         market_price = ask if params.side > 0 else bid
     order_price = params.limit or entry.style_limit or market_price
@@ -215,18 +226,18 @@ def _check_collar(desk: Desk, entry: OrderIntent, reference_price: Decimal, max_
     return CheckResult(distance_bps <= max_bps, figure(max_bps), figure(distance_bps))
 
 
-def _fresh_quote(desk: Desk, instrument: InstrumentState) -> tuple[Decimal, Decimal] | None:
+def _fresh_quote(limits: RiskSettings, instrument: InstrumentState, now: int) -> tuple[Decimal, Decimal] | None:
     """Return the last bid and ask, or None if there are none or they are older than `max_price_age_s`."""
     if instrument.market.quote is None:
         return None
     _, _, _, quoted_at, _, (bid, ask, *_), _ = instrument.market.quote
-    is_fresh = instrument.clock.age(quoted_at, desk.now) <= desk.limits.max_price_age_s * NS_PER_S
+    is_fresh = instrument.clock.age(quoted_at, now) <= limits.max_price_age_s * NS_PER_S
     return (exact(bid), exact(ask)) if is_fresh else None
 
 
-def _mid_price(desk: Desk, instrument: InstrumentState) -> Decimal:
+def _mid_price(limits: RiskSettings, instrument: InstrumentState, now: int) -> Decimal:
     """Return the middle between bid and ask, or 0 without a fresh quote."""
-    return sum(_fresh_quote(desk, instrument) or (), ZERO) / 2
+    return sum(_fresh_quote(limits, instrument, now) or (), ZERO) / 2
 
 
 def _price_when_triggered(params: OrderParams, price: Decimal) -> Decimal:
@@ -248,7 +259,7 @@ def collar_price(desk: Desk, instrument: InstrumentState, params: OrderParams) -
 
     collars = [
         (exact(instrument.market.price), limits.collar_last_bps),
-        (_mid_price(desk, instrument), limits.collar_mid_bps),
+        (_mid_price(desk.limits, instrument, desk.now), limits.collar_mid_bps),
     ]
     worst_prices = [
         moved_by_bps(_price_when_triggered(params, reference_price), side * max_bps)
@@ -375,7 +386,7 @@ def _check_working_entries(desk: Desk, _: OrderIntent) -> CheckResult:
 
 def _check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check that the book's positions leave room for one more, if this entry would open one."""
-    if not slots.needs_slot(desk, entry.instrument):
+    if not slots.needs_slot(desk.limits, entry.instrument):
         return None
     count = len(slots.symbols_with_slot(desk))
     max_count = desk.decimal_limits["max_positions"]
@@ -410,15 +421,15 @@ COUNTS: tuple[PreTradeCheck, ...] = (
 
 def enabled_entry_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `CHECKS` that the book's settings turn on."""
-    return _enabled(desk, CHECKS)
+    return _enabled(desk.book, desk.limits, CHECKS)
 
 
 def enabled_count_checks(desk: Desk) -> list[PreTradeCheck]:
     """Return the rows of `COUNTS` that the book's settings turn on."""
-    return _enabled(desk, COUNTS)
+    return _enabled(desk.book, desk.limits, COUNTS)
 
 
-def _enabled(desk: Desk, checks: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
+def _enabled(book: Book, limits: RiskSettings, checks: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
     """Return the checks whose setting is not empty. A check without a setting is always on."""
-    settings = asdict(desk.book.breakers) | asdict(desk.limits)
+    settings = asdict(book.breakers) | asdict(limits)
     return [check for check in checks if settings.get(check.limit, True) not in (None, (), {})]

@@ -129,7 +129,7 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
         expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
 
     # No entry may fill once the book must be flat for the night, or outside its trading hours.
-    entries_end_at, _ = flat_period(desk, instrument)
+    entries_end_at, _ = flat_period(desk.book, instrument, desk.now)
     if instrument.entry_hours:
         entries_end_at = min(entries_end_at, instrument.entry_hours.closes_at(desk.now))
     expires_at = before_close(min(expires_at, instrument.goal.entries_expire_at), entries_end_at)

@@ -77,7 +77,7 @@ def _fill_free_slots(
     batch = []
     entries_by_new_position: dict[InstrumentState, list[OrderIntent]] = {}
     for entry in entries:
-        if slots.needs_slot(desk, entry.instrument):
+        if slots.needs_slot(desk.limits, entry.instrument):
             entries_by_new_position.setdefault(entry.instrument, []).append(entry)
         else:
             batch.append(entry)
@@ -255,7 +255,9 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
     instrument = entry.instrument
     params = entry.params
     side = params.side
-    if slots.needs_slot(desk, instrument) and (rejection := _partial_position_rejection(headroom, entry, allocation)):
+    if slots.needs_slot(desk.limits, instrument) and (
+        rejection := _partial_position_rejection(headroom, entry, allocation)
+    ):
         return rejection
 
     exposure = _exposure_at_entry_price(desk, entry)

@@ -209,7 +209,7 @@ class CashLimit(Limit):
     def usage_per_notional(self, exposure: Exposure, side: int) -> Decimal:
         """Return the equity that one unit of a new position's notional ties up: its initial margin and its fee."""
         instrument = exposure.instrument
-        return _initial_margin_rate(instrument.spec) + valuation.fee_rate(self.desk, instrument, side)
+        return _initial_margin_rate(instrument.spec) + valuation.fee_rate(self.desk.book, instrument, side)
 
     def usage(self, exposure: Exposure) -> Decimal:
         """Return the equity that an instrument's position and working entries tie up."""
@@ -247,7 +247,7 @@ class CashLimit(Limit):
         closed_notional = abs(valuation.position_value(self.desk, instrument))
         if closed_notional == 0:
             return min_fee + closed_notional  # adding this zero keeps its decimal places
-        closing_fee = closed_notional * valuation.fee_rate(self.desk, instrument, side) + min_fee
+        closing_fee = closed_notional * valuation.fee_rate(self.desk.book, instrument, side) + min_fee
         return min_fee + closing_fee
 
     def in_setting_unit(self, usage: Decimal, equity: Decimal) -> Decimal | None:

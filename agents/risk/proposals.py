@@ -46,7 +46,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
 
     # The logged conviction is the vote's confidence, times the share of the usual size that the models have suggested.
     # Only if they have suggested one is the confidence logged as well.
-    backing_vote = votes.supporting_vote(desk, instrument, params.side) if instrument.signal.vote else None
+    backing_vote = votes.supporting_vote(instrument, params.side, desk.now) if instrument.signal.vote else None
     confidence = backing_vote.confidence if backing_vote and backing_vote.size_hint is not None else None
 
     is_add = instrument.position_with_entries(params.side) != 0
@@ -65,7 +65,7 @@ def propose_entry(desk: Desk, entry: OrderIntent, *, needs_confirmation: bool = 
         trigger_price=params.trigger and float(params.trigger),
         adds=is_add,
         weight=_wanted_weight(goal),
-        consensus=_vote_id(desk, instrument),
+        consensus=_vote_id(instrument, desk.now),
         request=goal.request_id,
         needs_confirmation=needs_confirmation,
     )
@@ -94,11 +94,11 @@ def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
     return "; ".join(_dated_text(instrument, reason) for reason in reasons if reason.text)[:MAX_NOTE_CHARS]
 
 
-def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
+def _vote_id(instrument: InstrumentState, now: int) -> str:
     """Return the id of the vote behind an entry, on its instrument or on all weights; empty if there is none."""
     if instrument.goal.is_manual:
         return ""
-    if vote := votes.current_vote(instrument.signal, desk.now):
+    if vote := votes.current_vote(instrument.signal, now):
         return vote.id
     return instrument.signal.latest_target.vote_id if instrument.signal.latest_target else ""
 

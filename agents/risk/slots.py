@@ -8,6 +8,7 @@ from decimal import Decimal
 
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
+from quorum.schemas.book.risk import RiskSettings
 
 MIN_SHARE_OF_WHOLE = Decimal("0.9")
 """The share of its size from which a position counts as whole. With four slots of 25 %, fees and the gains of the first
@@ -21,9 +22,9 @@ def symbols_with_slot(desk: Desk) -> set[str]:
     return {instrument.primary.name for instrument in candidates if _takes_slot(instrument)}
 
 
-def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
+def needs_slot(limits: RiskSettings, instrument: InstrumentState) -> bool:
     """Return whether an entry needs a free slot under `max_positions`. An add, a reversal and a roll have theirs."""
-    return desk.limits.max_positions is not None and not any(map(_takes_slot, instrument.listings))
+    return limits.max_positions is not None and not any(map(_takes_slot, instrument.listings))
 
 
 def _takes_slot(instrument: InstrumentState) -> bool:

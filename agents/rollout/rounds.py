@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from quorum.agents.desk import Desk
 from quorum.agents.rollout.trials import NEXT_STAGE, change_stage, incumbent_of, promotion_objection, reset_timer
-from quorum.agents.state.consensus import Call, InstrumentCalls
+from quorum.agents.state.consensus import Call, InstrumentCalls, Voting
 from quorum.agents.state.rollout import RolloutState, Round, Trial, TrialQuestion
 from quorum.agents.state.track_record import (
     TrackRecord,
@@ -18,6 +18,7 @@ from quorum.agents.state.track_record import (
     why_unreliable,
 )
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
@@ -55,27 +56,27 @@ def _open_round(desk: Desk, candidate: str, trial: Trial, first_question: Questi
     trial.open_rounds.append(Round(incumbent=incumbent, first_deadline_at=first_question.deadline_at, weight=weight))
 
 
-def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
+def record_verdict(book: Book, voting: Voting, rollout: RolloutState, verdict: VerdictGiven) -> None:
     """Record the first timely answer of a model on trial, or of the model that it would replace.
 
     The verdict must already have been recorded as a call.
     """
-    for candidate, open_round, question in _rounds_with_question(desk.rollout, verdict.question):
+    for candidate, open_round, question in _rounds_with_question(rollout, verdict.question):
         is_compared = verdict.model in (candidate, open_round.incumbent)
         is_late = verdict.observed_at > question.deadline_at
         has_answered_before = verdict.model in question.sides
         if not is_compared or is_late or has_answered_before:
             continue
 
-        action, _ = desk.voting.tally.effective_answer(verdict, desk.book.consensus)
+        action, _ = voting.tally.effective_answer(verdict, book.consensus)
         question.sides[verdict.model] = SIDES[action]
 
         # The round waits for the outcome of a BUY or a SELL. A reused answer has made no new call, so none will come.
-        open_calls = desk.voting.outcomes.calls.get(question.instrument, InstrumentCalls()).open
+        open_calls = voting.outcomes.calls.get(question.instrument, InstrumentCalls()).open
         has_made_call = bool(open_calls) and open_calls[-1].id == verdict.id
         if action != "HOLD" and has_made_call:
             question.unscored_calls[verdict.id] = verdict.model
-        reset_timer(desk.rollout)
+        reset_timer(rollout)
 
 
 def record_outcome(rollout: RolloutState, call: Call) -> None:

@@ -77,7 +77,10 @@ def still_standing(session: AskSession, request: AnalysisRequested) -> Standing:
     desk = cast("Desk", session.desk)
     instrument = desk.instruments[request.instrument]
     market = instrument.market
-    present = [instruction_of(desk.book), *as_requested(desk, instrument, prompt_sections(desk, instrument), request)]
+    present = [
+        instruction_of(desk.book),
+        *as_requested(desk.texts, instrument, prompt_sections(desk, instrument), request),
+    ]
 
     texts = (
         each

@@ -151,7 +151,7 @@ class Observer:
         elif type(event) is NewsVetted:
             text_window.release_to_voters(reader, event)
         elif type(event) is NewsFlagged and event.was_vetted:
-            text_window.withhold_from_prompts(reader, event.cause)
+            text_window.withhold_from_prompts(reader.texts, event.cause)
         elif type(event) is NewsDiscarded and quoted and quoted[-1].id == event.cause:
             quoted.pop()
 

@@ -92,7 +92,7 @@ class ScreenedBars:
 
     def _lay_out(self, desk: Desk, frame: Frame) -> None:
         self.times, firsts, rows = np.unique(frame.observed_at, return_index=True, return_inverse=True)
-        starts = bar_starts_s(desk, frame)
+        starts = bar_starts_s(desk.instrument_list, frame, desk.bar_s)
         self.starts = starts[firsts]
         self._numbers = frame.number[firsts]
         shape = len(self.times), len(desk.instrument_list)

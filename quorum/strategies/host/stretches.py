@@ -44,7 +44,7 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
 
     # The table begins with the last moment, so that each can be compared with the one before.
     bars = frame.cut(lo - width, lo + count * width)
-    starts = bar_starts_s(desk, bars)
+    starts = bar_starts_s(desk.instrument_list, bars, desk.bar_s)
     is_regular = (bars.kind == BAR) & (bars.values[:, 5] == desk.bar_s * NS_PER_S)
     is_regular &= (bars.observed_at == bars.occurred_at) & (bars.observed_at > starts * NS_PER_S)
     starts = starts.reshape(-1, width)

@@ -70,11 +70,11 @@ def on_settings(desk: Desk, old_book: Book) -> None:
 
 def _schedule_settings(book: Book) -> tuple[object, ...]:
     """Return the settings that decide when the scheduled questions are asked, for comparison."""
-    has_voters = bool(book.asked)
+    has_models_to_ask = bool(book.asked)  # the voters, the screening model, and those on trial
     asks_only_on_request = book.analysts.when == "request"
     # These matter only with a calendar, where they say how long before an open the voters are asked.
     pre_open_settings = (book.calendars, book.analysts.deadline_s, book.execution.at) if book.calendars else None
-    return has_voters, asks_only_on_request, book.analysts.every_min, pre_open_settings
+    return has_models_to_ask, asks_only_on_request, book.analysts.every_min, pre_open_settings
 
 
 def _instruments_by_calendar(desk: Desk) -> dict[str, list[str]]:
@@ -433,7 +433,8 @@ def _portfolio_sections(desk: Desk) -> list[PromptPart]:
     instruments = [desk.instruments[name] for name in sorted(desk.instruments)]
     votable = [instrument for instrument in instruments if _is_votable(instrument, desk.now)]
 
-    # The instruments get equal shares of the bytes and the sections that the instruction leaves.
+    # The instruments get equal shares of what the instruction leaves, which is itself one section. Sizes are measured
+    # as JSON lines, and the prompt is a JSON array, which is one byte longer.
     instruction_bytes = len(encode_lines([desk.cached(_instruction)]))
     max_bytes = (MAX_PROMPT_BYTES - instruction_bytes - 1) // len(votable)
     max_sections = (MAX_PARTS - 1) // len(votable)
@@ -442,17 +443,27 @@ def _portfolio_sections(desk: Desk) -> list[PromptPart]:
     for instrument in votable:
         price, *details = prompt_sections(desk, instrument)
         price = replace(price, shortable=instrument.spec.shortable)
-
-        # The least important texts come last, so they are cut first. The price says how many unread ones are missing.
-        while details and (1 + len(details) > max_sections or len(encode_lines([price, *details])) > max_bytes):
-            dropped = details.pop()
-            if isinstance(dropped, TextPart) and not dropped.is_old:
-                price = replace(price, texts_left_out=price.texts_left_out + 1 + dropped.retellings)
-
-        # An instrument is left out if not even its price fits.
-        if len(encode_lines([price])) <= max_bytes:
-            sections += [price, *details][:max_sections]
+        sections += _cut_to_fit(price, details, max_sections, max_bytes)
     return sections
+
+
+def _cut_to_fit(price: PricePart, details: Sequence[PromptPart], max_sections: int, max_bytes: int) -> list[PromptPart]:
+    """Return an instrument's price section and as many of its further prompt sections as fit within both limits.
+
+    The result is empty if not even the price fits.
+    """
+    # The least important sections come last, so they are cut first.
+    remaining = list(details)
+    while remaining and (1 + len(remaining) > max_sections or len(encode_lines([price, *remaining])) > max_bytes):
+        dropped = remaining.pop()
+
+        # The models are told how many unread texts are missing. A text also stands for the others with the same story.
+        if isinstance(dropped, TextPart) and not dropped.is_old:
+            price = replace(price, texts_left_out=price.texts_left_out + 1 + dropped.retellings)
+
+    if len(encode_lines([price])) > max_bytes:
+        return []
+    return [price, *remaining][:max_sections]
 
 
 def _submit(desk: Desk, draft: QuestionAsked) -> None:

@@ -67,10 +67,16 @@ class Start(NamedTuple):
         # A new book has no running settings. If it names accounts, those say which executor trades it.
         if self.running is None:
             return [replace(request, own_executor=self.own_executor and not self.book.accounts)]
+        return self._requests_for_running_book(request, self.running)
 
+    def _requests_for_running_book(self, request: BookChangeRequested, running: Book) -> list[BookChangeRequested]:
+        """Return `request`, completed for a book that has the settings `running`; none if it would be of no use.
+
+        Raises BookError if the log has lost the settings, and the request's operator may not publish them again.
+        """
         # A request that changes no setting, from somebody who may not send one, would only raise a critical alert.
         is_unauthorized = bool(self.book.operators) and request.operator not in self.book.operators
-        if self.book == self.running and is_unauthorized:
+        if self.book == running and is_unauthorized:
             if self.is_recovered:
                 raise BookError(f"{self.book.name} needs one of its operators: {LOST_SETTINGS}")
             return []
@@ -78,7 +84,7 @@ class Start(NamedTuple):
         # The file is recorded so that the next start can tell what was edited since. The digest names the settings on
         # which the edits build, so that they do not overwrite a change made meanwhile.
         compressed_file = zlib.compress(_settings_text(self.file).encode())
-        running_sha256 = settings_sha256(settings_of(self.running))
+        running_sha256 = settings_sha256(settings_of(running))
         return [replace(request, file=compressed_file, replaces_sha256=running_sha256)]
 
 

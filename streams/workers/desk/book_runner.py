@@ -72,6 +72,21 @@ class _StateOf050(msgspec.Struct):
     executor: _MovedToDesk | None = None
 
 
+def _restore_fields_of_0_5_0(desk: Desk, encoded_state: bytes) -> None:
+    """Copy into a restored desk the two fields that a snapshot of release 0.5.0 keeps in the executor's watch."""
+    moved_fields = msgspec.msgpack.decode(encoded_state, type=_StateOf050).executor
+    if moved_fields:
+        desk.has_outside_executor |= moved_fields.is_own
+        desk.accounts.checksums |= moved_fields.checksums
+
+
+def _executor_watch_of(state: BookRunnerState) -> ExecutorWatch:
+    """Return a snapshot's record of what the executor has yet to answer. Release 0.4.0 saved only a list of orders."""
+    if state.executor_watch is not None:
+        return state.executor_watch
+    return ExecutorWatch(orders_without_answer={order.id: order for order in state.orders_without_answer})
+
+
 def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
     """Yield the requests among the desk's `events` that still await the answer of Quorum's executor.
 
@@ -190,15 +205,20 @@ class BookRunner:
         desk = self.running.desk
         if desk and desk.book.accounts:
             self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new_records))
+        self._count_and_hash(emitted)
+        return emitted
 
-        # The progress report has these counts and this hash, so that another desk can compare its output.
+    def _count_and_hash(self, emitted: Sequence[Event]) -> None:
+        """Add emitted events to the counts of orders and questions, and to the hash of the book's output.
+
+        The progress report has these values, so that another desk can compare its output with this one's.
+        """
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)
         for event in emitted:
             if type(event) is not ProcessingFailed:  # it belongs to a record that has not been processed
                 self.output_hash = blake2b(self.output_hash + event.id.encode(), digest_size=16).digest()
-        return emitted
 
     def _apply(self, record: Event) -> list[Event]:
         """Apply one journal record and return its events. Track the executor, halts and the strategy's warm-up."""
@@ -308,19 +328,7 @@ class BookRunner:
         except msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error:
             return False
 
-        # Release 0.5.0 kept two fields in the executor's watch that now belong to the desk.
-        moved_fields = msgspec.msgpack.decode(encoded, type=_StateOf050).executor
-        if moved_fields:
-            running.desk.has_outside_executor |= moved_fields.is_own
-            running.desk.accounts.checksums |= moved_fields.checksums
-
-        # Release 0.4.0 had no such watch, but only a list of the orders without an answer.
-        executor_watch = state.executor_watch
-        if executor_watch is None:
-            executor_watch = ExecutorWatch(
-                orders_without_answer={order.id: order for order in state.orders_without_answer}
-            )
-
+        _restore_fields_of_0_5_0(running.desk, encoded)
         self.running = running
         self.seq = saved.seq
         self.now = saved.observed_at
@@ -329,7 +337,7 @@ class BookRunner:
         self.requests = state.question_count
         self.output_hash = state.output_hash
         self.unanswered = state.unanswered
-        self._executor_watch = executor_watch
+        self._executor_watch = _executor_watch_of(state)
         self._halt_reasons = state.halt_reasons
         self._strategy_bars_needed = state.strategy_bars_needed
         return True

@@ -194,16 +194,19 @@ class Measurer:
         return self._budget
 
     def _score(self, budget: CappedBudget, measurement: str, texts: list[str]) -> list[float]:
-        """Score the texts of an hour. Raises OverBudgetError, or the CallError of the first call that fails."""
+        """Return Comprehend's score for each text of an hour, and charge the calls to the budget.
+
+        `measurement` is the id of the hour's result. Raises OverBudgetError, or the CallError of the first call that
+        fails. An error whose reply is `FREE` has cost nothing.
+        """
         now = self._clock()
         if not self._circuit.admits(now):
             raise CallError("unavailable", f"circuit open: {self._circuit.reason}", FREE)
 
-        # The worst-case cost is stored before the first call, so that a crash cannot make the cap forget it.
         batches = [texts[start : start + MAX_TEXTS] for start in range(0, len(texts), MAX_TEXTS)]
         reservation = budget.reserve(NAME, sum(map(cost, batches), NOTHING), now)
-        spent_today_usd = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
-        self._spending.write(DailySpending(now // NS_PER_DAY, spent_today_usd))
+        # The reserved worst case is stored before the first call, so that a crash cannot make the cap forget it.
+        self._store_spending(budget, now)
 
         # The circuit suspends calls while the service keeps failing. All batches of the hour count as one call.
         self._circuit.record_start(measurement, now)
@@ -220,15 +223,24 @@ class Measurer:
             if was_not_accepted:
                 paid_usd -= cost(batch)
 
-            # Only the service's own failures count towards opening the circuit; None says nothing about its health.
-            is_provider_fault = error.outcome in ("throttled", "timeout", "unavailable")
-            self._circuit.record_result(measurement, worked=False if is_provider_fault else None, now=self._clock())
+            self._record_failure(measurement, error)
             raise
         finally:
             budget.settle(reservation, paid_usd)
             COMPREHEND_USD.inc(float(paid_usd))
         self._circuit.record_result(measurement, worked=True, now=self._clock())
         return scores
+
+    def _store_spending(self, budget: CappedBudget, now: int) -> None:
+        """Durably store what the budget has spent or reserved today, over all models."""
+        daily_cap = next(cap for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
+        self._spending.write(DailySpending(now // NS_PER_DAY, daily_cap.spent_usd))
+
+    def _record_failure(self, call_id: str, error: CallError) -> None:
+        """Tell the circuit breaker of a failed call. Only the service's own failures count towards opening it."""
+        is_provider_fault = error.outcome in ("throttled", "timeout", "unavailable")
+        worked = False if is_provider_fault else None  # None says nothing about the service's health
+        self._circuit.record_result(call_id, worked=worked, now=self._clock())
 
 
 def _report_skipped(id: str, outcome: str, why: str) -> None:

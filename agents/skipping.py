@@ -67,6 +67,7 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     is_in_roll_chain = instrument.spec.roll_to or instrument.name in desk.predecessors
     # The next tick also ends the valuation of a new position at its fill price.
     is_valued_at_fill = instrument.fill_markup.multiple != 1.0
+    # The last decision may have asked for the next one after a given count of bars, whatever the price.
     has_watched_bar_closed = market.bars >= instrument.watched_bar
     needs_every_tick = is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed
     if needs_every_tick:
@@ -88,6 +89,8 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     if open_calls:
         since = max(since, open_calls.last_started_at)
         until = min(until, open_calls.unchanged_until)
+
+    # The last decision has set the prices between which it needs no review.
     return QuietRange(instrument.quiet_from, instrument.quiet_to, since, until)
 
 

@@ -21,7 +21,8 @@ def votes_key(model: str, instrument_name: str) -> str:
 
 def record_vote(desk: Desk, verdict: VerdictGiven) -> None:
     """Store a model's vote to show in its later prompts. The reasoning is dropped, as it could carry an injection."""
-    if "votes" not in desk.cached(PromptCharts).slots:
+    prompt_placeholders = desk.cached(PromptCharts).slots
+    if "votes" not in prompt_placeholders:  # no prompt would show it
         return
     concerns_book = verdict.model in desk.book.asked and verdict.instrument in desk.instruments
     is_asked_by_person = verdict.question.startswith(ANALYSIS)  # such answers are never scored

@@ -68,8 +68,10 @@ def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     """Move a goal to another venue's listing of the same symbol, when orders are routed there."""
     new.goal = old.goal
     new.goal.sized_seq = 0  # it is sized again, because the new venue has another price and lot size
-    new.signal_end = old.signal_end  # a target that is still on its way may not know of it
     old.goal = Goal()
+
+    # A target that was computed before a side was given up, as at a stop, must not reopen it at the new venue either.
+    new.signal_end = old.signal_end
 
     # The primary listing records which one trades.
     old.primary.routed_index = old.listings.index(new)

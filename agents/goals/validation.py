@@ -17,6 +17,8 @@ from quorum.schemas.fields import MIN_PRICE
 MAX_WEIGHT = 1_000
 LEVEL_PCT_RANGE = 100 * MIN_PRICE, 99.999999
 """These are the least and the greatest distance of a level that lies below the price, in percent."""
+MAX_LONG_TAKE_PROFIT_PCT = 10_000
+"""This is the greatest distance of a long position's take-profit, as for the setting `exits.take_profit_pct`."""
 
 
 def why_refused(desk: Desk, event: TargetsStated) -> str:
@@ -27,7 +29,7 @@ def why_refused(desk: Desk, event: TargetsStated) -> str:
     return problem
 
 
-def _why_wrong_sender_or_time(book: Book, target_watermarks: TargetWatermarks, event: TargetsStated, now: int) -> str:
+def _why_wrong_sender_or_time(book: Book, watermarks: TargetWatermarks, event: TargetsStated, now: int) -> str:
     """Return why targets come from the wrong program or the wrong time, or an empty string if they do not."""
     # Targets say what they answer. The strategy that Quorum runs for the book puts the `seq` of the last journal record
     # that it has read in `saw`. Another program leaves that 0, and puts the end of its newest bar in `bar_end`.
@@ -44,7 +46,6 @@ def _why_wrong_sender_or_time(book: Book, target_watermarks: TargetWatermarks, e
 
     # Of two copies of a program, the one with the higher epoch is obeyed. An epoch far in the future is refused,
     # since it would lock out every later start.
-    watermarks = target_watermarks
     if event.epoch > now + MAX_LAG_NS:
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < watermarks.epoch:
@@ -76,8 +77,11 @@ def _why_target_invalid(
     for leg in target.legs:
         if unit == "weight" and (leg.limit or leg.trigger or target.full_quantity):
             return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
+
+        # `at` names an auction, which trades at the market. Some execution styles enter with resting limits instead.
         if leg.at and book.execution.rests:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
+
         if not abs(leg.size) <= max_size:  # also for NaN
             return f"{name} has the size {leg.size:g}; a {unit} is from -{max_size} to {max_size}"
     return ""
@@ -132,9 +136,10 @@ def _why_levels_invalid(levels: Levels, size: float) -> str:
     if (levels.stop and levels.stop_pct) or (levels.take_profit and levels.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
 
-    # Only a long position's take-profit may be more than 100 % away.
+    # A level 100 % below the price would be 0. Only a long position's take-profit may be that far away, or farther.
     min_pct, max_pct = LEVEL_PCT_RANGE
-    ceilings = {"stop_pct": max_pct, "trail_pct": max_pct, "take_profit_pct": max_pct if size < 0.0 else 10_000}
+    max_take_profit_pct = max_pct if size < 0.0 else MAX_LONG_TAKE_PROFIT_PCT
+    ceilings = {"stop_pct": max_pct, "trail_pct": max_pct, "take_profit_pct": max_take_profit_pct}
     for name, ceiling in ceilings.items():
         percent = getattr(levels, name)
         if percent and not min_pct <= percent <= ceiling:

@@ -103,17 +103,17 @@ def are_fills_due(desk: Desk) -> bool:
     """
     bar_end, bar_arrival = desk.live_bar
     has_had_live_bar = bar_end != 0
-    if (
-        not has_had_live_bar or len(desk.active_instruments) <= 1
-    ):  # `active` has the instruments with a position or an entry
+    has_several_instruments = len(desk.active_instruments) > 1  # those with a position or an entry
+    if not (has_had_live_bar and has_several_instruments):
         return False
 
-    # The simulated exchange fills a market order on the bar during which it was placed.
+    # The simulated exchange fills a market order on the bar during which it was placed. That fill is awaited only for
+    # the bar's grace period.
     for name in desk.active_instruments:
         instrument = desk.instruments[name]
         bar_ns = _last_bar_length_ns(instrument)
         has_market_order_from_that_bar = any(
-            0 < instrument.clock.age(order.placed_at, bar_end) <= bar_ns
+            0 < instrument.clock.age(order.placed_at, bar_end) <= bar_ns  # in trading time
             for order in instrument.orders.working.values()
             if not (order.params.limit or order.params.trigger)
         )

@@ -122,7 +122,7 @@ def is_late_tick(desk: Desk, instrument: InstrumentState, occurred_at: int) -> b
 
     # The tick lies between the last closed bar and the forming one, where there may be bars without any tick. An end
     # of 0 means that it belongs to no bar, such as a tick outside the sessions of a daily bar.
-    _, its_bar_end_s = period_of(instrument.calendar, tick_s, 1, desk.bar_s)
+    _, its_bar_end_s = period_of(instrument.calendar, tick_s, input_length_s=1, bar_s=desk.bar_s)
     return 0 < its_bar_end_s <= forming_bar.start
 
 

@@ -137,9 +137,13 @@ def _exit_reason(desk: Desk, instrument: InstrumentState, params: OrderParams) -
     """Return what has caused an exit, and its kind. The kind is None for a plain close."""
     trade = instrument.trade
     ended_by = trade.ended_by if trade else None
+
+    # A restriction, such as the kill switch, forces the exit. So do new settings that forbid an open short position.
     restriction = desk.restriction_on(instrument, "close")
     if restriction or ended_by == "long only":
         return TradeReason(f"the position must be closed: {restriction or 'not shortable'}"), None
+
+    # An exit with a limit price is one that the target has asked for.
     if params.limit:
         return instrument.goal.reason, "limit_exit"
 
@@ -153,6 +157,8 @@ def _exit_reason(desk: Desk, instrument: InstrumentState, params: OrderParams) -
         return TradeReason(exit_state.reason), exit_state.exit_kind
     if ended_by == "time limit":
         return TradeReason("its time is up"), "time_exit"
+
+    # The round trip has ended in another way, as by a stop, and this exit closes what is left of it.
     return TradeReason("the rest of its position was stopped or closed"), "early_exit"
 
 

@@ -310,8 +310,10 @@ class BookView(msgspec.Struct, kw_only=True):
         positions = dict(self.reported_positions)
         for instrument, change in self.last_position_changes.items():
             is_after_report = change.seq > self._processed_seq
-            is_beyond_newest_change = change.seq > self.last_position_change_seq
-            if is_after_report and not is_beyond_newest_change:
+            # `seq` goes back when a journal is restored. So a change with a higher one than the change that was written
+            # last stems from records that the journal has lost.
+            is_from_lost_record = change.seq > self.last_position_change_seq
+            if is_after_report and not is_from_lost_record:
                 positions[instrument] = change.quantity
         return {instrument: position for instrument, position in sorted(positions.items()) if position != 0}
 

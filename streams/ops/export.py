@@ -134,18 +134,24 @@ def _flag_duplicates(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:
     with closing(sqlite3.connect("")) as database:
         database.execute("CREATE TABLE events (seq, id, content, PRIMARY KEY (seq, id, content)) WITHOUT ROWID")
         for event in events:
-            # A decision that comes again with other values is no duplicate. Consumers have seen it, so the audit must
-            # see it too. Events that follow from no journal record, with `seq` 0, are compared by their id alone.
-            is_from_journal = event.seq != 0
-            if isinstance(event, SoftwareChanged | ProcessingFailed):  # their content depends on the reporting worker
-                content = str(event.observed_at if is_from_journal else 0).encode()
-            else:
-                content = sha256(encode(event)).digest() if is_from_journal else b""
-
-            insertion = database.execute(
-                "INSERT OR IGNORE INTO events VALUES (?, ?, ?)", (event.seq, event.id, content)
-            )
+            identity = event.seq, event.id, _compared_content(event)
+            insertion = database.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", identity)
             yield event, insertion.rowcount == 0
+
+
+def _compared_content(event: Event) -> bytes:
+    """Return what two events must share, besides their `seq` and id, to count as duplicates.
+
+    An event that follows from no journal record has `seq` 0 and gives a constant, so that only its id is compared.
+    """
+    is_from_journal = event.seq != 0
+
+    # The fields of these events depend on the worker that reports them, so only their time is compared.
+    if isinstance(event, SoftwareChanged | ProcessingFailed):
+        return str(event.observed_at if is_from_journal else 0).encode()
+
+    # A decision that comes again with other values is no duplicate. Consumers have seen it, so the audit must too.
+    return sha256(encode(event)).digest() if is_from_journal else b""
 
 
 def _last_processed_seq(event_log: BookLog, name: str) -> int:

@@ -4,7 +4,7 @@ import msgspec
 
 from quorum.streams.ops.status import BookStatus
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.monitoring.metrics import BookGauges, show_standing
+from quorum.streams.supervisor.monitoring.metrics import BookGauges, show_state_and_stops
 
 
 class StatusBoard:
@@ -27,7 +27,7 @@ class StatusBoard:
                 farthest_level = min(position.stops) if position.quantity > 0 else max(position.stops)
                 stop_levels[position.instrument, position.stop_kept] = float(farthest_level)
 
-        show_standing(status.book, BookGauges(status.state, status.money, stop_levels))
+        show_state_and_stops(status.book, BookGauges(status.state, status.money, stop_levels))
         self._status = status
 
     def _why_not_ready(self) -> str:

@@ -330,7 +330,7 @@ def show_value(progress: JournalProcessed) -> None:
         OPENS.labels(progress.book).set(valuation.opens_at / NS_PER_S)
 
 
-def show_standing(book: str, gauges: BookGauges) -> None:
+def show_state_and_stops(book: str, gauges: BookGauges) -> None:
     """Set the gauges of a book's state and stops, and remove the series that no longer apply."""
     previous = _SHOWN_GAUGES.get(book)
     if gauges == previous:
@@ -342,11 +342,11 @@ def show_standing(book: str, gauges: BookGauges) -> None:
     for state in get_args(State):
         STATE.labels(book, state, gauges.money).set(state == gauges.state)
 
-    for (instrument, kept_at), price in gauges.stops.items():
-        STOP.labels(book, instrument, kept_at).set(price)
+    for (instrument, where_kept), price in gauges.stops.items():
+        STOP.labels(book, instrument, where_kept).set(price)
     if previous:
-        for instrument, kept_at in previous.stops.keys() - gauges.stops.keys():
-            STOP.remove(book, instrument, kept_at)
+        for instrument, where_kept in previous.stops.keys() - gauges.stops.keys():
+            STOP.remove(book, instrument, where_kept)
     _SHOWN_GAUGES[book] = gauges
 
 

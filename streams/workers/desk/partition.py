@@ -14,7 +14,7 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_standing, show_value
+from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_state_and_stops, show_value
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -176,7 +176,7 @@ class DeskPartition:
 
             gauges = standing_of(runner, self.unsent_progress.get(book))
             if gauges:
-                show_standing(book, gauges)
+                show_state_and_stops(book, gauges)
 
         self._drop_retired_books()
 

@@ -163,18 +163,22 @@ def rewind_or_stop(
 
 
 def finish(partition: DeskPartition, published: Mapping[str, JournalProcessed]) -> None:
-    """End a recovery: prepare progress reports for the books that have passed the `published` ones, and show them."""
-    # A stopped book reports nothing, because the next desk must find the report that this one disagrees with.
+    """End a recovery: prepare the books' progress reports, set their metrics, and schedule their next snapshots."""
+    # A book gets a new report only if it has passed the `seq` given here. A stopped book is given its present one, so
+    # that it reports nothing: the next desk must find the published report that this one disagrees with.
     reported_seqs = {book: progress.seq for book, progress in published.items()}
     stopped_seqs = {book: runner.seq for book, runner in partition.runners.items() if runner.failure}
     partition.prepare_progress(reported_seqs | stopped_seqs)
-    partition.meter.caught_up(partition.runners.values())
 
-    # Tell the operator why a book that is still warming up does not trade yet.
-    for book, runner in partition.runners.items():
+    partition.meter.caught_up(partition.runners.values())
+    _log_books_that_warm_up(partition.runners)
+    partition.schedule_snapshot_round()
+
+
+def _log_books_that_warm_up(runners: Mapping[str, BookRunner]) -> None:
+    """Tell the operator which books do not trade yet because they lack bars, and when they are expected to."""
+    for book, runner in runners.items():
         bars_needed = runner.bars_needed
         if bars_needed:
             until = datetime.fromtimestamp(runner.warm_at(bars_needed) // NS_PER_S, UTC).isoformat()
             log.info("needs more bars before it trades", extra={"book": book, "bars": bars_needed, "until": until})
-
-    partition.schedule_snapshot_round()

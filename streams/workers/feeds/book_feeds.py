@@ -111,6 +111,16 @@ def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
     return [(BarClosed, instrument.id) for instrument in book.instruments if instrument.id in fed_ids]
 
 
+def _exchange_feeds_of(book: Book, feeds: Mapping[str, Kind]) -> dict[str, ExchangeFeed]:
+    """Return, by name, the feeds from exchanges that carry any of a book's instruments."""
+    instrument_ids = {instrument.id for instrument in book.instruments}
+    return {
+        name: feed
+        for name, feed in feeds.items()
+        if isinstance(feed, ExchangeFeed) and instrument_ids.intersection(feed.key_by_symbol.values())
+    }
+
+
 class BookFeeds(WorkerService):
     """Runs the feeds that the named books need, and starts and stops feeds as those books' settings change."""
 
@@ -255,28 +265,28 @@ class BookFeeds(WorkerService):
                 return True
         return False
 
+    def _is_desk_warming_up(self, book: Book) -> bool:
+        """Return whether a book's newest progress report says that it needs more bars before it can trade."""
+        newest_block = next(filter(None, self._log.newest(PROGRESS, book.name)), None)
+        progress = newest_block[-1] if newest_block else None
+        return isinstance(progress, JournalProcessed) and bool(progress.bars_needed)
+
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind]) -> Generator[float, None, Mapping[Stream, Newest]]:
         """Send a book the venues' history if it lacks bars, and return where the history of each stream ends.
 
-        If a venue is unreachable, add the book to `_outages`, so that it is tried again.
+        While it sends, this yields the seconds to pause. If a venue is unreachable, the book is added to `_outages`, so
+        that it is tried again.
         """
         streams = _bar_streams(book, feeds.values())
         outage = self._outages.pop(book.name, None)
-        newest_block = next(filter(None, self._log.newest(PROGRESS, book.name)), None)
-        progress = newest_block[-1] if newest_block else None
-        is_desk_warming_up = isinstance(progress, JournalProcessed) and bool(progress.bars_needed)
+        is_desk_warming_up = self._is_desk_warming_up(book)
         lacks_bars = outage is not None or is_desk_warming_up
 
         # A stream without any bar, as of a new instrument, needs history even if the desk has not asked for it yet.
         if not lacks_bars and self._streams_with_events(streams).issuperset(streams):
             return {}
 
-        instrument_ids = {instrument.id for instrument in book.instruments}
-        book_feeds = {
-            name: feed
-            for name, feed in feeds.items()
-            if isinstance(feed, ExchangeFeed) and instrument_ids.intersection(feed.key_by_symbol.values())
-        }
+        book_feeds = _exchange_feeds_of(book, feeds)
         try:
             histories = venue_histories(book, book_feeds, time.time_ns(), self._operator)
         except UnreachableError as error:

@@ -162,6 +162,7 @@ class InputPartitions:
         """The offsets to save: like `next_offsets`, but in topics of fills just after the last record.
 
         The transaction markers that follow that record are left out, because a topic restored from the lake lacks them.
+        Until a partition of fills has delivered a record, its offset here is 0, so the caller must keep any higher one.
         """
         offsets = []
         for source in self._sources.values():

@@ -211,7 +211,7 @@ def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
     meter = DeskMeter(6)
     meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
     metrics.show_value(msgspec.structs.replace(full(JournalProcessed), book=book.name))
-    metrics.show_standing(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
+    metrics.show_state_and_stops(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
     meter.lag(4)
     assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])

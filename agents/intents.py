@@ -21,7 +21,7 @@ class OrderIntent(Struct, gc=False):
     stop: PriceLevel | None
     take_profit: PriceLevel | None
 
-    style_limit: Decimal | None = None
+    execution_style_limit: Decimal | None = None
     """The limit price that the book's `execution.style` gives an entry at the market."""
     routes: tuple[Route, ...] = ()
     """The venues that were compared, if the symbol is routed."""

@@ -171,13 +171,15 @@ def _review_exit(
     was_position_wanted: bool,
 ) -> bool:
     """Return whether a manual request to be flat goes ahead now. If not, ask a person, or reject it as already flat."""
+    # What has to be closed is the position and its working entries, on the side that has more of them.
     side = 1 if instrument.position_with_entries(1) > instrument.position_with_entries(-1) else -1
     quantity = instrument.position_with_entries(side)
     must_ask = request.needs_confirmation and confirmation is None
 
     # Even without a position the request has an effect, if it keeps the strategy from opening one that it wants.
     if not must_ask and (quantity != 0 or was_position_wanted):
-        if not _lacks_exit(desk, instrument):
+        # The approval of an exit order answers the operator. If there will be none, an alert must do that.
+        if not _needs_new_exit_order(desk, instrument):
             text = f"{request.operator} keeps {instrument.name} flat until the strategy's next signal"
             desk.alert("info", f"{text}; no order was needed")
         return True
@@ -195,8 +197,8 @@ def _review_exit(
     return False
 
 
-def _lacks_exit(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether the goal calls for an exit that is not working."""
+def _needs_new_exit_order(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether the goal calls for an exit order that has not been sent yet."""
     working_params = {order.params for order in instrument.orders.working.values()}
     return not wanted_exits(desk, instrument).keys() <= working_params
 
@@ -337,7 +339,7 @@ def _reject_unsent(desk: Desk, instrument: InstrumentState, rejection: Rejection
         return
 
     # An unsent `flat` shows as a missing exit, and any other unsent request as a missing entry.
-    if goal.side == 0 and _lacks_exit(desk, instrument):
+    if goal.side == 0 and _needs_new_exit_order(desk, instrument):
         params = OrderParams("exit", -sign(instrument.position.quantity))
         proposal = proposals.propose_exit(desk, instrument, params)
         decisions.log_rejection(desk, instrument, proposal.id, rejection, goal.request_id)

@@ -173,7 +173,10 @@ def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
 def _on_increased(
     desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, quantity_before: Decimal
 ) -> None:
-    """Open or enlarge the round trip after an entry's fill. `quantity_before` is the earlier position on its side."""
+    """Open or enlarge the round trip after an entry's fill, and count the fill towards the goal's entry legs.
+
+    `lot` is what the entry's order has opened so far. `quantity_before` is the earlier position on its side.
+    """
     goal = instrument.goal
     side = lot.side
     quantity = instrument.position_on(side)
@@ -189,17 +192,18 @@ def _on_increased(
         change_side(goal, side)
         goal.resting_entries = [leg for leg in goal.resting_entries if leg.side == side]
 
+    # The fill opens a round trip, continues one in the next futures contract, or adds to one.
     trade = instrument.trade
     if trade is None or trade.side != side:
         trade = _open_trade(desk, instrument, fill, lot, filled_leg)
         instrument.trade = trade
     elif trade.pending_roll and not quantity_before:
-        # A roll has arrived in the next contract. The round trip keeps its entry price; its size is counted below.
+        # The offset lets the round trip keep its entry price from before the roll. Its size is counted anew below.
         trade.entry_offset = trade.pending_roll.entry_price - fill.price
         trade.pending_roll = None
         trade.size = 0.0
     else:
-        _on_added(trade, fill, lot, filled_leg, float(quantity_before / quantity))
+        _on_added(trade, fill, lot, filled_leg, share_before=float(quantity_before / quantity))
 
     # The round trip's size, its share of a full position, grows by the legs that the fill serves.
     covered_quantity = quantity_before
@@ -211,7 +215,8 @@ def _on_increased(
     # A quantity beyond those legs is no longer wanted. It still adds its share of its order's size, because the next
     # target is compared with the size that the position really has.
     if quantity > covered_quantity:
-        trade.size += lot.size * float((quantity - covered_quantity) / lot.ordered_quantity)
+        unwanted_share_of_order = float((quantity - covered_quantity) / lot.ordered_quantity)
+        trade.size += lot.ordered_size * unwanted_share_of_order
 
 
 def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:

@@ -36,9 +36,10 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     if request.limit_price:
         rests_s = desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, LIMIT_RESTS_BARS * desk.bar_s)
         lifetime_s = max(lifetime_s, rests_s)
-    elif desk.book.execution.rests:
+    elif desk.book.execution.rests:  # the setting `execution.style` turns the market entry into a limit order
         lifetime_s += styles.lifetime_s(desk)
 
+    # The goal has one entry, or none if the request is to be flat. In that case nothing expires.
     for entry in instrument.goal.entries:
         entry.max_quantity = request.max_quantity
         instrument.goal.entries_expire_at = instrument.clock.after(desk.now, lifetime_s * NS_PER_S)

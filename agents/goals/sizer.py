@@ -134,12 +134,13 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
         base_size, base_quantity = base_by_side.get(leg.side, position)
 
         # What rounding takes from this leg goes to the next, so that a ladder reaches its full size.
-        remainder = ZERO
+        rounding_remainder = ZERO
         if not leg.is_approved:
             if leg is goal.market_leg and goal.unit == "fraction":  # prices may have moved while it waited
                 base_size = present_size(desk, instrument, equity)
             unrounded = _size_leg(desk, instrument, leg, base_size, base_quantity, price, equity)
             if isinstance(unrounded, Rejection):
+                # A leg that cannot be sized keeps its quantity, but never asks for less than its base.
                 rejection = unrounded
                 leg.quantity = max(leg.quantity, whole_lots(instrument, base_quantity))
             else:
@@ -147,14 +148,15 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
                 leg.quantity = unrounded
                 if unrounded > position.quantity:
                     leg.quantity = position.quantity + whole_lots(instrument, unrounded - position.quantity)
-                remainder = unrounded - leg.quantity
+                rounding_remainder = unrounded - leg.quantity
 
-        # This leg is the base of the next, unless resting legs have already filled beyond it and that much is kept.
-        is_below_position = leg is goal.market_leg and leg.quantity < base_quantity
-        if is_below_position and base_quantity <= goal.max_quantity:
+        # This leg is the base of the next. But resting legs that have filled may have taken the position beyond the
+        # market leg. If the goal keeps all of that position, the next leg builds on it instead.
+        is_position_beyond_leg = leg is goal.market_leg and leg.quantity < base_quantity
+        if is_position_beyond_leg and base_quantity <= goal.max_quantity:
             base_by_side[leg.side] = base_size, base_quantity
         else:
-            base_by_side[leg.side] = leg.size, leg.quantity + remainder
+            base_by_side[leg.side] = leg.size, leg.quantity + rounding_remainder
 
     # After a rejection, the goal counts as not sized, so the next decision tries again.
     goal.sized_seq = 0 if rejection else desk.equity_changed_seq
@@ -175,7 +177,8 @@ def _size_leg(
     `base_size` and `base_quantity` are the position just below the leg. `price` is the last market price.
     """
     # A stop entry is sized at its trigger if that is still ahead. A limit entry is sized at the highest price at which
-    # it would fill now or at its limit, so that it is not too large: for a buy, that is at most the last price.
+    # it is expected to fill, because a lower one would give too large a quantity. For a buy, that is the last price.
+    # For a sale, it is the higher of the last price and its limit.
     if leg.trigger:
         price = max(price, leg.trigger) if leg.side > 0 else min(price, leg.trigger)
     elif leg.limit and leg.side < 0:

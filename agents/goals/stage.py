@@ -15,6 +15,7 @@ from quorum.agents.goals.sizer import needs_sizing, size_entries
 from quorum.agents.goals.sources import on_auction, on_targets, on_weights, voted_weights
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import voting_setup
+from quorum.agents.state.goals import Trade
 from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.order_states import TOO_SMALL_ALONE
@@ -135,10 +136,12 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
     if (source == "operator" and ends_manual_trades) or (source == "vote" and not desk.has_voters):
         sources.return_to_strategy(desk, instrument)
 
-    trade = instrument.trade
-    if trade is None:
-        return
+    if instrument.trade is not None:
+        _adapt_open_trade(desk, instrument.name, instrument.trade, old_book)
 
+
+def _adapt_open_trade(desk: Desk, instrument_name: str, trade: Trade, old_book: Book) -> None:
+    """Apply new exit settings to an open position, and warn if some of them can only apply to the next one."""
     # Exit rules that are now off lose what they have stored about the position.
     if trade.exit_state:
         memories = trade.exit_state.memories
@@ -150,7 +153,7 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Bo
     lacks_exit_state = desk.exits_in_use and not trade.exit_state
     if _level_settings(old_book) != _level_settings(desk.book) or lacks_exit_state:
         text = "the new exits apply to the next position; the open one keeps its stop and take-profit"
-        desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
+        desk.alert("warning", f"{instrument_name}: {text}", instrument_name)
 
 
 def _adapt_vote(book: Book, instrument: InstrumentState, old_book: Book, now: int) -> None:

@@ -26,7 +26,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
         seq=desk.seq,
         placed_at=desk.now,
         expires_at=approval.expires_at,
-        market_price=float(entry.style_limit or instrument.market.price),
+        market_price=float(entry.execution_style_limit or instrument.market.price),
         is_post_only=request.post_only,
         awaits_auction_until=request.place_from if request.auction else 0,
     )

@@ -155,12 +155,14 @@ def _check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
     clock = entry.instrument.clock
     max_age_s = desk.limits.max_price_age_s
 
-    # `max_price_age_s` must cover the wait between bars, so alone it would pass a bar that arrives far too late. Such
-    # a bar gets a stricter limit. A user accepts a delayed feed by raising the setting above its recommended value.
+    # `max_price_age_s` must cover the wait between bars, so alone it would pass a bar that arrives far too late.
     if market.bar_delay != 0:  # the last price is from a bar that arrived this long after its end
+        # A user accepts a delayed feed by raising the setting. A bar may be later by as much as it was raised.
         recommended_age_s = max(USUAL_PRICE_AGE_S, 2 * desk.bar_s)
         accepted_feed_delay_s = max(0, max_age_s - recommended_age_s)
         max_delay_s = LATE_BAR_S + accepted_feed_delay_s
+
+        # A bar that came later than that gets the allowed delay as its age limit, which it has already exceeded.
         delay_ns = clock.age(market.priced_at, market.priced_at + market.bar_delay)
         if delay_ns > max_delay_s * NS_PER_S:
             max_age_s = min(max_age_s, max_delay_s)
@@ -220,7 +222,7 @@ def _check_collar(
     if quote := _fresh_quote(limits, entry.instrument, now):
         bid, ask = quote
         market_price = ask if params.side > 0 else bid
-    order_price = params.limit or entry.style_limit or market_price
+    order_price = params.limit or entry.execution_style_limit or market_price
 
     distance_bps = abs(order_price - reference_price) * 10_000 / reference_price
     return CheckResult(distance_bps <= max_bps, figure(max_bps), figure(distance_bps))
@@ -278,7 +280,7 @@ def collar_price(desk: Desk, instrument: InstrumentState, params: OrderParams) -
 def _check_stop_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail an entry whose price is already at or beyond its stop."""
     stop_price = entry.stop.price if entry.stop else None
-    entry_price = entry.style_limit or entry.leg.price
+    entry_price = entry.execution_style_limit or entry.leg.price
     if stop_price and entry.leg.side * (entry_price - stop_price) <= ZERO:
         return CheckResult(is_passed=False, limit_value=stop_price, value=entry_price)
     return None

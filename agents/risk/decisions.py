@@ -89,8 +89,8 @@ def approve_entry(desk: Desk, entry: OrderIntent, size: ApprovedSize) -> TradeAp
         take_profit_price=take_profit.price,
         take_profit_distance=take_profit.distance,
         take_profit_pct=take_profit.percent,
-        limit_price=params.limit or entry.style_limit,
-        style=desk.book.execution.style if entry.style_limit else "",
+        limit_price=params.limit or entry.execution_style_limit,
+        style=desk.book.execution.style if entry.execution_style_limit else "",
         routes=entry.routes,
         request=instrument.goal.request_id,
         trigger_price=params.trigger,
@@ -123,7 +123,7 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
     # newer price. The venue ends it, so that it does not outlast a desk that has crashed.
     is_at_market = not (entry.params.limit or entry.params.trigger)
     expires_at = NEVER
-    if entry.style_limit:
+    if entry.execution_style_limit:
         expires_at = instrument.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
     elif has_collar and is_at_market:
         expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)

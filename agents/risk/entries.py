@@ -265,7 +265,7 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
 
     # The venue applies its minimum notional at the order's limit, else at its trigger, else at the last price. An entry
     # at the market may still get a limit, from the book's execution style or from its price collar.
-    limit_price = params.limit or entry.style_limit or checks.collar_price(desk, instrument, params)
+    limit_price = params.limit or entry.execution_style_limit or checks.collar_price(desk, instrument, params)
     order_price = limit_price or params.trigger or exposure.price
     rooms = list(headroom.for_entry(exposure, side))
 

@@ -81,7 +81,7 @@ def check_entries(
         side = entry.params.side
         if side in blocked_sides:
             continue
-        entry.style_limit = styles.limit_price(desk, instrument, entry.leg)
+        entry.execution_style_limit = styles.limit_price(desk, instrument, entry.leg)
         entry.previous_deferral = screening.previous_deferral
 
         # The screening covers one side. A stop entry on the other side is another signal, so it needs a

@@ -80,7 +80,7 @@ class Lot(Struct, gc=False):
 
     side: int
     ordered_quantity: Decimal = field(name="ordered")
-    size: float
+    ordered_size: float = field(name="size")
     """`ordered_quantity` in the unit of the targets."""
     approval_id: str = field(name="approval")
     stop: PriceLevel | None

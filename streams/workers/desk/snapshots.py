@@ -58,8 +58,9 @@ def restore(
     *,
     since_upgrade: bool = False,
 ) -> dict[str, int]:
-    """Restore each of `books` from its newest intact snapshot, and return the journal offsets to resume from, by key.
+    """Restore each of `books` from its newest intact snapshot, and return the journal offsets to resume from.
 
+    `books` and the result are by the key of the snapshots' Kafka records. For a desk, that is the book's name.
     A book without a snapshot resumes at its first record. The topic is read once for all books, from its end.
 
     To replay from an earlier point, give the journal offset `before`: snapshots that resume later are then skipped.
@@ -71,14 +72,8 @@ def restore(
 
     resume_offsets: dict[str, int] = {}
     unrestored = {key.encode(): key for key in books}
-    pieces: dict[bytes, Message] = {}
-    for message in read_backwards(kafka, topic, partition):
-        # A large snapshot's further pieces are written after it, so they are found first.
+    for message, pieces in _newest_snapshots(kafka, topic, partition):
         raw_key = message.key() or b""
-        if PIECE.encode() in raw_key:
-            pieces[raw_key] = message
-            continue
-
         key = unrestored.get(raw_key.removesuffix(UPGRADE.encode()))
         if key is None:  # the book is restored already, or is not asked for
             continue
@@ -105,6 +100,20 @@ def restore(
             break
 
     return resume_offsets | {key: start_of_book(kafka, books[key].name) for key in unrestored.values()}
+
+
+def _newest_snapshots(kafka: Kafka, topic: str, partition: int) -> Iterator[tuple[Message, Mapping[bytes, Message]]]:
+    """Yield the first record of each snapshot in a partition, newest first, with all further pieces read so far by key.
+
+    A large snapshot's further pieces are written after its first record, so they have been read when that is yielded.
+    """
+    pieces: dict[bytes, Message] = {}
+    for message in read_backwards(kafka, topic, partition):
+        raw_key = message.key() or b""
+        if PIECE.encode() in raw_key:
+            pieces[raw_key] = message
+        else:
+            yield message, pieces
 
 
 def _join_pieces(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:

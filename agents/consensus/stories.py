@@ -48,7 +48,7 @@ class Rank(IntEnum):
     OLD = 1
     """It was known at the last question, and nobody has retold it since."""
     REPEAT = 2
-    """It retells an old story, or a more important story has its topic."""
+    """It retells an old story, a more important story has its topic, or it is a filing that was read before."""
     NEW = 3
     FILING = 4
 
@@ -186,8 +186,13 @@ def _merge_topics(articles: list[RankedStory]) -> None:
 
 
 def _rank(desk: Desk, first_text: QuotableText, last_read_number: int) -> Rank:
-    """Classify a story by the first text that is shown of it. Texts up to `last_read_number` are not new."""
+    """Return a story's rank, which orders it in a prompt, judging by the first text that is shown of it.
+
+    Texts are numbered as they arrive. The voters' previous question covered those up to `last_read_number`.
+    """
     is_already_read = first_text.number <= last_read_number
+
+    # A new filing by the company itself ranks highest. Once read, it ranks as a repeat, still above other old stories.
     is_filing_of_instrument = first_text.is_filing and not is_about_other_subject(desk, first_text.key)
     if is_filing_of_instrument:
         return Rank.REPEAT if is_already_read else Rank.FILING

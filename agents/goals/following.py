@@ -43,8 +43,10 @@ def best_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade
 
 
 def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
-    """Record the most favorable price of the latest market event, so that a trailing stop cannot miss it."""
+    """Update `trade.best_price` from the latest market event, so that a trailing stop cannot miss a favorable price."""
     trade.best_price = best_price(desk.book.exits, instrument, trade)
+
+    # If the exits follow ticks but the feed sends a bar, the best tick was the bar's high, or its low for a short.
     latest_event = instrument.market.row
     if not (follows_ticks(desk.book.exits) and latest_event):
         return
@@ -52,8 +54,8 @@ def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> Non
     if kind != BAR:
         return
 
-    # A book that follows ticks has got a bar. Its high or low stands in for them, if the position was open for at least
-    # nine tenths of the bar. Otherwise that extreme may well be from before the entry.
+    # That extreme counts only if the position was open for at least nine tenths of the bar, in trading time. Otherwise
+    # it may well be from before the entry.
     _, high, low, _, _, length_ns = values
     position_age_ns = instrument.clock.age(trade.opened_at, ended_at)
     bar_trading_ns = instrument.clock.age(ended_at - int(length_ns), ended_at)

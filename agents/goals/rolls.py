@@ -10,8 +10,13 @@ from quorum.schemas.base import NS_PER_MIN
 
 
 def protect_pending_roll(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
-    """Abandon a futures roll if the time limit, stop or take-profit is reached before the next contract is entered."""
+    """Abandon a futures roll if the time limit, stop or take-profit is reached before the next contract is entered.
+
+    `instrument` is the next contract, and `trade` is the round trip that is being rolled into it.
+    """
     side = trade.side
+
+    # The time limit keeps running during the roll.
     max_hold_min = desk.book.exits.max_hold_min
     if max_hold_min:
         time_up_at = instrument.clock.after(trade.opened_at, max_hold_min * NS_PER_MIN)
@@ -26,7 +31,7 @@ def protect_pending_roll(desk: Desk, instrument: InstrumentState, trade: Trade) 
         return
     instrument.watch_next_price()
 
-    # Only prices from after the expiring contract's closing time count.
+    # The roll begins when the book closes the expiring contract, so earlier prices do not count.
     market = instrument.market
     if not market.row or market.priced_at <= expiring.spec.closes_at:
         return

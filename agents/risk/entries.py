@@ -55,8 +55,9 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Rejection:
     """Return the size that the checks and limits would allow one entry, or its rejection. Nothing is logged."""
     if rejection := checks.restriction_rejection(desk, entry.instrument):
         return rejection
-    for table in checks.enabled_entry_checks, checks.enabled_count_checks:
-        if rejection := checks.run_checks(desk, entry, desk.cached(table)).rejection:
+    for list_checks in checks.enabled_entry_checks, checks.enabled_count_checks:
+        enabled_checks = desk.cached(list_checks)
+        if rejection := checks.run_checks(desk, entry, enabled_checks).rejection:
             return rejection
     headroom = Headroom(desk, max(valuation.equity(desk), ZERO))
     return _cut_to_limits(headroom, entry, Allocation())
@@ -250,11 +251,16 @@ def _approve(headroom: Headroom, entry: OrderIntent, size: ApprovedSize, allocat
 
 
 def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocation) -> ApprovedSize | Rejection:
-    """Return what the limits and its share of the headroom leave of an entry, or a rejection if that is too little."""
+    """Cut an entry to the headroom under each limit, and to whole lots. Return that size, or a rejection if too small.
+
+    `allocation` has the entry's granted share of each limit for which simultaneous entries compete.
+    """
     desk = headroom.desk
     instrument = entry.instrument
     params = entry.params
     side = params.side
+
+    # Under `max_positions`, a new position is entered nearly whole or not at all.
     if slots.needs_slot(desk.limits, instrument) and (
         rejection := _partial_position_rejection(headroom, entry, allocation)
     ):
@@ -267,9 +273,9 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
     # at the market may still get a limit, from the book's execution style or from its price collar.
     limit_price = params.limit or entry.execution_style_limit or checks.collar_price(desk, instrument, params)
     order_price = limit_price or params.trigger or exposure.price
-    rooms = list(headroom.for_entry(exposure, side))
 
-    # Each limit in turn cuts the notional, and each cut is logged as a clamp.
+    # Each limit in turn cuts the notional to the room that is left under it, and each cut is logged as a clamp.
+    rooms = list(headroom.for_entry(exposure, side))
     notional = entry.quantity * unit_value
     clamps = list(entry.leg.clamps)
     tightest = None
@@ -287,6 +293,7 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
             clamps.append(Clamp(limit=limit.name, value=plain(limit.value), before=before, after=to_cent(notional)))
             tightest = limit
 
+    # The tolerance makes up for a quotient that is too small in its last digit, which would cost a whole lot.
     quantity = floor_to_step(notional * _LAST_DIGIT_TOLERANCE / unit_value, instrument.spec.lot_size)
     if is_too_small(instrument, quantity, order_price):
         min_quantity = _min_order_quantity(instrument.spec, order_price) or instrument.spec.lot_size

@@ -54,15 +54,18 @@ class StrategyRole:
         """Whether no fetch is being processed; False after a failure."""
 
     def handle_fetch(self, partition: int, frames: Iterable[JournalFrame]) -> int:
-        """Run the strategies on consecutive records of a journal partition, and return the first offset they need."""
+        """Run the strategies on consecutive records of a journal partition.
+
+        Return the offset up to which recovery has read the partition. If the consumer is behind it, it may skip ahead.
+        """
         self._is_idle = False  # stays False if this raises, so that no half-changed state is saved
 
         # 1. Recover, if the partition is new to this worker. That reads the journal, so older records are skipped.
         if partition not in self.partitions:
             self._recover(partition)
         strategies = self.partitions[partition]
-        needed_offset = self._recovered_offsets[partition]
-        new_frames = (frame for frame in frames if frame.offset >= needed_offset)
+        recovered_offset = self._recovered_offsets[partition]
+        new_frames = (frame for frame in frames if frame.offset >= recovered_offset)
 
         # 2. Process: the built-in rules run in this thread.
         journal = (JournalBatch(frame.records() or (), frame.offset + 1) for frame in new_frames)
@@ -76,7 +79,7 @@ class StrategyRole:
         strategies.forward_to_processes(batches)
 
         self._is_idle = True
-        return needed_offset
+        return recovered_offset
 
     def _recover(self, partition: int) -> None:
         """Restore the strategy of each running book from its snapshot, and run it to the partition's end."""

@@ -43,6 +43,7 @@ from quorum.schemas.topics import (
     PROGRESS,
     TOPIC_OF,
 )
+from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.overview import Overview
 
 MAX_MARKET_EVENTS = 1_000_000
@@ -179,21 +180,17 @@ class TimelineFollower(ABC):
             self.timelines[book] = Timeline(book_of(first_settings.settings), self._new_shelf())
             self.timelines[book].first_seq = self._last_skipped_seq.get(book, 0) + 1
 
+        # An order's acceptance shows the overview whether the user's own executor is at work.
         timeline = self.timelines[book]
-        view = self.overview.books[book]
+        book_view = self.overview.books[book]
         for event in pending_events:
             if type(event) is OrderAccepted:
-                view.detect_other_executor(event)
+                book_view.detect_other_executor(event)
         add_events(timeline, self._pending_events.pop(book))
 
         # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.
         timeline.last_seq = min(self._last_journal_seq[book], self._last_processed_seq[book])
-        timeline.locked = view.locked_instruments
-
-        # `warm_at` is when the indicators have enough bars. The view has a forecast of it, which is 0 once that has
-        # happened. The timeline keeps the time, which then cannot lie in the future.
-        is_warming_up = view.warm_at != 0
-        timeline.warm_at = view.warm_at if is_warming_up else min(timeline.warm_at, timeline.now)
+        _copy_status(timeline, book_view)
         _trim_history(timeline, self._history_ns)
 
     def _on_journal_records(self, records: Iterable[Event]) -> None:
@@ -212,6 +209,7 @@ class TimelineFollower(ABC):
         if type(event) is not RequestCopied:
             return
         request = original_of(event)
+        # A timeline orders events by the journal record that has caused them, which a `seq` of 0 does not name.
         if request is not None and request.seq != 0:
             self._pending_events[event.book].append(request)
 
@@ -231,7 +229,10 @@ class TimelineFollower(ABC):
             if isinstance(event, AlertRaised) and event.book:  # such as a feed's alert that it withholds prices
                 self.overview.apply(event)
             return
+        self._on_desk_output(event)
 
+    def _on_desk_output(self, event: Event) -> None:
+        """Pass an event that a desk has derived from a journal record to the orders, the overview and the timeline."""
         if TOPIC_OF[type(event)] == ORDERS:
             self.orders[event.book].add(event)
         elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired | PositionChanged):
@@ -240,8 +241,11 @@ class TimelineFollower(ABC):
 
         # The book gets a queue even if this event is left out, so that the end of its timeline advances.
         pending_events = self._pending_events[event.book]
+
+        # Large events, such as texts and questions, are kept only for the journal's recent, loaded window.
         is_bulky_before_window = type(event) in BULKY and event.seq <= self._last_skipped_seq.get(event.book, 0)
-        if not is_bulky_before_window and not isinstance(event, JournalProcessed | SoftwareChanged):
+        is_about_process = isinstance(event, JournalProcessed | SoftwareChanged)  # and no decision of the desk
+        if not (is_bulky_before_window or is_about_process):
             pending_events.append(event)
 
     def _add_dead_letter(self, letter: RecordRefused) -> None:
@@ -253,6 +257,16 @@ class TimelineFollower(ABC):
         distinct = list(distinct_letters([*same_position, shortened]))
         if len(distinct) > len(same_position):
             self.dead_letters.append(shortened)
+
+
+def _copy_status(timeline: Timeline, book_view: BookView) -> None:
+    """Copy a book's locked instruments and the end of its indicators' warm-up from the overview to its timeline."""
+    timeline.locked = book_view.locked_instruments
+
+    # `warm_at` is when the indicators have enough bars. The view has a forecast of it, which is 0 once that has
+    # happened. The timeline keeps the time, which then cannot lie in the future.
+    is_warming_up = book_view.warm_at != 0
+    timeline.warm_at = book_view.warm_at if is_warming_up else min(timeline.warm_at, timeline.now)
 
 
 def _trim_history(timeline: Timeline, history_ns: int) -> None:

@@ -74,8 +74,11 @@ class SplitEvidence:
 
     def _latest_events(self, topic: str, book: str = "") -> list[Event]:
         """Return a topic's last few events, newest first."""
-        newest_block = next(filter(None, self._log.newest(topic, book)), [])
-        return newest_block[::-1]
+        # The log is read backwards in blocks. A block is empty if it had only other books' events.
+        for block in self._log.newest(topic, book):
+            if block:
+                return block[::-1]
+        return []
 
     def _is_resumed(self, book: Book, since: int) -> bool:
         """Return whether an operator has resumed the book since a time, and the desk has obeyed."""
@@ -107,6 +110,7 @@ class SplitEvidence:
             is_count_recent = report.counted_at > since - RECONCILE_NS
             # An executor counts again before it reports a difference, so it must have had the time for that.
             is_count_settled = report.counted_at <= report.observed_at - SETTLED_NS
+            # A reported problem is no difference in shares if it is only that the settings forbid entries.
             has_no_difference = report.only_bans_entries or not report.problem
 
             # `left` describes what the book has at the venue, such as "10 AAPL@alpaca". Only that shows whether there

@@ -322,7 +322,7 @@ class StrategyGroup:
             if strategy.runner.has_ended:
                 self.drop(strategy.name)
 
-    def close(self) -> None:
+    def save_all(self) -> None:
         """Save the state of every strategy that reflects only committed records, and finish writing."""
         for strategy in self.strategies.values():
             if not strategy.is_ahead:
@@ -466,7 +466,7 @@ class IsolatedStrategy:
 
         # The book has ended or the worker stops, so no further process starts.
         self._stopping.set()
-        group.close()
+        group.save_all()
 
 
 class Strategies:
@@ -544,7 +544,7 @@ class Strategies:
 
     def save(self) -> None:
         """Save the states of the built-in rules. Each process saves its state as it ends."""
-        self.built_in.close()
+        self.built_in.save_all()
 
     def close(self) -> None:
         """End the strategies' processes. Together they get `END_S` to save their states, and are then killed."""

@@ -72,7 +72,7 @@ def make_app(
     `group` is the consumer group. A `worker` with a fixed name gets its partitions back at once after a crash.
     """
     header_decoding.install()
-    getLogger("faust.agents.actor").addFilter(_needs_traceback)
+    getLogger("faust.agents.actor").addFilter(_should_log)
 
     needs_all_partitions = [handler.needs_all_partitions for handler in handlers]
     fetch_settings: Mapping[str, Any] = ALL_PARTITIONS if any(needs_all_partitions) else DIVIDED_PARTITIONS
@@ -139,7 +139,8 @@ def commit_regularly(app: faust.App, handler: Handler) -> None:
     async def commit() -> None:
         await hooks.commit()
 
-    # Faust keeps receivers after their application has ended, so only the timer may keep the handler alive.
+    # Faust keeps a signal's receivers even after their application has ended, so strong references would leak the
+    # handler. The timer above refers to `hooks`, which keeps them alive for as long as the application lives.
     app.on_partitions_assigned.connect(hooks.on_assigned, weak=True)
     app.on_partitions_revoked.connect(hooks.commit, weak=True)
     app.on_before_shutdown.connect(hooks.on_shutdown, weak=True)
@@ -192,8 +193,8 @@ def _partitions_in(topics: Collection[str], partitions: set[TP]) -> set[TP]:
     return {partition for partition in partitions if partition.topic in topics}
 
 
-def _needs_traceback(record: LogRecord) -> bool:
-    """Return whether to log an agent's failure with its traceback. The supervisor explains those of Kafka itself."""
+def _should_log(record: LogRecord) -> bool:
+    """Return whether to keep a log message of Faust. One with a Kafka error is dropped: the supervisor explains it."""
     if not record.exc_info:
         return True
     _, error, _ = record.exc_info

@@ -49,7 +49,8 @@ def apply_price(desk: Desk, instrument: InstrumentState, price_before: float) ->
 def apply_ticks(desk: Desk, equity_changes: Floats, observed_at: Ints) -> int:
     """Apply many ticks to the estimate of equity and to its peaks, up to the first that may trip a loss breaker.
 
-    Return the number of ticks applied. Both arrays have one item for each tick.
+    Return the number of ticks applied; the caller must process the others one by one. Both arrays have one item for
+    each tick: what it adds to equity, and its time.
     """
     state = desk.breakers
     settings = desk.book.breakers
@@ -57,7 +58,8 @@ def apply_ticks(desk: Desk, equity_changes: Floats, observed_at: Ints) -> int:
     # Item n is the equity before tick n. The floats are added in the order of single ticks, so they round alike.
     equity = np.concatenate(([state.equity], equity_changes)).cumsum()
 
-    # A new peak raises the floor, so each tick is compared with the highest equity before it.
+    # A breaker trips below the floor. A new peak raises that, so the tighter of the limits on a fall from a peak is
+    # also applied to the highest equity before each tick. A limit that is off is None.
     max_loss_pct = min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0)
     floors = np.maximum((1.0 - max_loss_pct / 100.0) * np.maximum.accumulate(equity), state.equity_floor)
     may_trip = (equity < floors)[1:]
@@ -66,7 +68,7 @@ def apply_ticks(desk: Desk, equity_changes: Floats, observed_at: Ints) -> int:
     # Only the equity at the end of a moment can be a peak. That is the equity before a tick with a later time.
     begins_moment = observed_at[:count] > np.concatenate(([desk.now], observed_at))[:count]
     if begins_moment.any():
-        state.equity = float(equity[:count][begins_moment].max())
+        state.equity = float(equity[:count][begins_moment].max())  # only for `_update_peaks`, which reads it there
         _update_peaks(desk, desk.now)
     state.equity = equity.item(count)
     return count
@@ -119,37 +121,41 @@ def before_time_passes(desk: Desk, until: int) -> None:
     """Update the baselines of the loss breakers with the present equity, before the clock advances to `until`."""
     state = desk.breakers
 
-    # A backtest whose bars are all on time sets no timer for the end of the day, so its daily loss restarts here.
+    # A punctual desk, which is a backtest whose bars are all on time, sets no timer for the end of the day. So its
+    # daily loss restarts here.
     passes_day_end = 0 < state.day_end < until  # `day_end` is 0 until the first day has begun
     if passes_day_end and desk.is_punctual:
         _recompute_equity(desk)
         state.day_start_equity = state.equity
-        state.day_end = desk.day_end(until - 1)
+        state.day_end = desk.day_end(after=until - 1)  # the first end of a day at or after `until`
         _update_floor(desk)
     _update_peaks(desk, until)
 
 
 def _update_peaks(desk: Desk, until: int) -> None:
-    """Raise the high-water marks of drawdown and of the 24-hour loss to the present equity, which lasts to `until`."""
+    """Raise the high-water marks of drawdown and of the 24-hour loss to the present equity, which lasts to `until`.
+
+    The marks of the last 24 hours are a queue of (time slot, equity), highest first. A slot is `SLOT_NS` long.
+    """
     # While bars or fills of this moment are missing, equity mixes old prices with new ones and may show a false peak.
     if desk.has_late_bars and (are_bars_due(desk, desk.active_instruments) or are_fills_due(desk)):
         return
 
     state = desk.breakers
     window = state.recent_peaks
-    has_window = desk.book.breakers.max_rolling_loss_pct
+    has_rolling_limit = desk.book.breakers.max_rolling_loss_pct
     last_slot = until // SLOT_NS
 
     # Usually equity is no new high, neither of all time nor of the rolling window's present time slot.
     is_within_peak = state.equity <= state.peak_equity
-    if is_within_peak and (not has_window or is_within_slot_high(window, last_slot, state.equity)):
+    if is_within_peak and (not has_rolling_limit or is_within_slot_high(window, last_slot, state.equity)):
         return
 
     peak_before = state.peak_equity
-    rolling_peak_before = window[0][VALUE] if window else 0.0  # the window's first value is its highest
+    rolling_peak_before = window[0][VALUE] if window else 0.0
     state.peak_equity = max(state.peak_equity, state.equity)
     rolling_peak = 0.0
-    if has_window:
+    if has_rolling_limit:
         # Equity that lasts across a gap, such as a weekend, is dated near the gap's end. It is still recent then.
         add_to_window(window, max(desk.now // SLOT_NS, last_slot - 1), state.equity)
         rolling_peak = window_max(window, last_slot)

@@ -31,7 +31,10 @@ def may_involve_auction(desk: Desk, target: Target) -> bool:
 
 
 def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget) -> ReceivedTarget | None:
-    """Queue the legs of a target that are to trade `at` the open or the close. Return the rest to trade now, if any."""
+    """Queue the legs of a target that are to trade at the open or the close. Return the rest to trade now, if any.
+
+    A leg's `at` names its auction, if it has one. A leg `waits` if it has a limit, a trigger or an auction.
+    """
     # The new target replaces those that wait. It keeps their stop and take-profit, unless it names others.
     for replaced in desk.auction_targets.pop(instrument.primary.name, ()):
         received.target = with_inherited_levels(replaced.target, received.target)
@@ -52,15 +55,14 @@ def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarg
     for timing, leg in sorted(timed_legs, key=lambda timing_and_leg: timing_and_leg[0].at):
         queue.append(replace(received, target=replace(received.target, legs=(leg,)), timing=timing))
 
-    # A target that changes only the levels applies at once, because a tighter stop must not wait.
+    # A target that changes only the stop or the take-profit applies at once, because a tighter stop must not wait.
     previous = instrument.signal.latest_target
     if len(legs) == 1 and previous and _changes_only_levels(previous, received):
         return replace(queue[0], timing=previous.timing)
 
-    # Until the auction, the previous target must not enter more than the new one will keep.
     _set_queue(desk, instrument, queue)
     agenda.mark_dirty(desk, instrument)
-    if previous:
+    if previous:  # until the auction, it must not enter more than the new target will keep
         previous.is_superseded = _wants_less(queue[0], previous)
 
     # The legs without an auction trade now. If there are none, a target without legs still cancels resting orders.
@@ -72,22 +74,30 @@ def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarg
 
 def _wants_less(queued: ReceivedTarget, previous: ReceivedTarget) -> bool:
     """Return whether a target that waits for its auction wants less than the previous one did on its side."""
+    # Sizes that are fractions of different quantities cannot be compared. A yes only holds entries back, which is safe.
     if queued.target.full_quantity != previous.target.full_quantity:
-        return True  # their sizes cannot be compared, and waiting is safe
+        return True
     previous_size = max((abs(leg.size) for leg in previous.target.legs), default=0.0)
 
-    # Multiplied by the previous side, a size on the other side is negative, and so counts as less.
+    # Multiplied by the previous side, a size on the other side is negative, and so counts as less. `scale` is the
+    # factor by which risk has shrunk a portfolio's weights to fit its limits.
     return previous.side * target_size(queued) * queued.scale < previous_size * previous.scale
 
 
 def _changes_only_levels(previous: ReceivedTarget, received: ReceivedTarget) -> bool:
-    """Return whether a target of one leg asks for the same fraction as the previous one, which is still in force."""
+    """Return whether a new target of one leg wants the same position as the previous one, which is still in force.
+
+    Only its stop or its take-profit can then differ.
+    """
     previous_legs = previous.target.legs
-    if len(previous_legs) != 1 or previous_legs[0].waits or previous.is_locked_out:
+    was_one_market_leg = len(previous_legs) == 1 and not previous_legs[0].waits
+    if not was_one_market_leg or previous.is_locked_out:  # the book has given up a target that is locked out
         return False
-    is_same_unit = received.unit == previous.unit == "fraction"
-    is_same_scale = previous.target.full_quantity == received.target.full_quantity
-    return is_same_unit and is_same_scale and previous_legs[0].size == target_size(received)
+
+    # Both sizes must be fractions of the same full position.
+    are_fractions = received.unit == previous.unit == "fraction"
+    has_same_full_position = previous.target.full_quantity == received.target.full_quantity
+    return are_fractions and has_same_full_position and previous_legs[0].size == target_size(received)
 
 
 def requeue_missed_entry(desk: Desk, instrument: InstrumentState) -> None:
@@ -122,9 +132,11 @@ def _next_auction(instrument: InstrumentState, auction: Auction, bar_s: int, now
     """Return the next opening or closing auction of an instrument's market."""
     calendar = instrument.calendar or always_open()
 
-    # The time of a close is its last call, `LAST_CALL_NS` before it. Once that has passed, the next day's counts.
+    # A venue without auctions gets the orders for the close `LAST_CALL_NS` before it, so that is this auction's time.
+    # The first close for which that time is now or later counts. `next_close` looks strictly after its argument.
     if auction == "close":
-        return AuctionTiming(auction, calendar.next_close(now + LAST_CALL_NS - 1) - LAST_CALL_NS)
+        closes_at = calendar.next_close(now + LAST_CALL_NS - 1)
+        return AuctionTiming(auction, closes_at - LAST_CALL_NS)
 
     # In a market without a break, a day's last bar arrives just after the next day has opened. The answer to that bar
     # should not wait a whole day, so an open that is at most a short grace period ago still counts as the next.

@@ -37,7 +37,10 @@ def wait_for_backoff(desk: Desk, instrument: InstrumentState, kind: BackoffKind)
 
 
 def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, Decimal]:
-    """Cancel the exit orders that are no longer wanted, and return those to place now, with their quantities."""
+    """Cancel the exit orders that are no longer wanted, and return those to place now, with their quantities.
+
+    `missing` begins as all wanted exits. What the working exits cover is subtracted, and the rest is returned.
+    """
     orders = instrument.orders
     position = instrument.position.quantity
     missing = wanted_exits(desk, instrument) if position != 0 else {}
@@ -46,7 +49,8 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
     if orders.working:
         _cancel_late_auction_orders(desk, instrument)
 
-    # A book that must be flat overnight sends the exits in advance for entries whose fills are not known yet.
+    # A book that must be flat overnight sends the exits in advance for entries whose fills are not known yet. It has
+    # no position so far, so the comparison below would take those exits for unwanted.
     is_flat_at_day_end = position == 0 and DAY_IS_ENDING in instrument.restrictions
     if is_flat_at_day_end and (instrument.position_with_entries(1) or instrument.position_with_entries(-1)):
         return _exits_for_unfilled_entries(orders)
@@ -218,9 +222,10 @@ def _wanted_entries(instrument: InstrumentState) -> list[OrderIntent]:
         position = instrument.position_on(side)
         quantity_before = reached_by_side.get(side, position)
 
-        # A position does not grow while it is being reduced. In a reversal, the later legs wait until the old position
-        # is closed.
-        is_reducing = position != 0 and (side != goal.side or position > goal.max_quantity or is_closing)
+        # A position does not grow while it is being reduced.
+        exceeds_goal = side != goal.side or position > goal.max_quantity
+        is_reducing = position != 0 and (exceeds_goal or is_closing)
+        # In a reversal, only a side's first leg is entered at once. The others wait until the old position is closed.
         is_behind_reversal = side in reached_by_side and instrument.position_on(-side) != 0
         # A leg that is not approved yet is wanted even if it seems reached, because sizing it again may change that.
         is_reached = leg.is_approved and leg.quantity <= quantity_before
@@ -328,12 +333,14 @@ def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
     if reviews_every_fill or has_exit_rules_or_auctions or has_entries_elsewhere:
         return False
 
-    # The goal must be the strategy's, have no prices to watch, and have nothing in its way.
+    # The goal must be the strategy's, stay with this instrument, have no prices to watch, and nothing in its way.
     has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs
     is_restricted = instrument.restrictions or desk.breakers.restrictions
-    has_open_issue = instrument.suspect_fills or instrument.deferral
-    is_special = goal.source != "strategy" or instrument.spec.expiry or instrument.is_routed
-    if has_levels or is_restricted or has_open_issue or is_special:
+    awaits_recheck = instrument.suspect_fills or instrument.deferral  # of a fill's odd price, or of a rejected entry
+    may_change_instrument = instrument.spec.expiry or instrument.is_routed  # to the next contract, or another venue
+    if goal.source != "strategy" or may_change_instrument:
+        return False
+    if has_levels or is_restricted or awaits_recheck:
         return False
 
     # A working exit has either filled in part, or is no longer wanted.

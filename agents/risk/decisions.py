@@ -163,7 +163,10 @@ def _max_cost_in_quote_currency(desk: Desk, instrument: InstrumentState, max_cos
 
 
 def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferral: Deferral | None) -> None:
-    """Reject an entry. Drop it if the reason is final, and otherwise defer it until the reason may have passed."""
+    """Reject an entry. Drop it if the reason is final, and otherwise defer it until the reason may have passed.
+
+    `previous_deferral` has the rejections of the instrument's last decision, if there were any.
+    """
     instrument = entry.instrument
     goal = instrument.goal
     retry_when = proposed_again(rejection.reason)
@@ -187,6 +190,7 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
             request for request in pending.confirmations if request.proposal_id != entry.proposal_id
         ]
 
+    # Waiting does not remove some reasons, such as a price beyond the stop. Only a new signal gets another try then.
     is_final = ends_manual_trade or (retry_when is When.NEW_SIGNAL and _ends_signal(entry, rejection))
     if is_final:
         has_passed_level = rejection.limit in ("stop_price", "take_profit_price")

@@ -141,7 +141,7 @@ RECONSIDERED: dict[Reason, When] = {
 """When a rejected trade is proposed again, by the reason. Every reason has an entry."""
 
 
-def proposed_again(reason: str) -> When:
+def when_retried(reason: str) -> When:
     """Return when a trade that was rejected for this reason is tried again. An unknown reason gives `When.LATER`."""
     return RECONSIDERED.get(cast("Reason", reason), When.LATER)
 

@@ -19,7 +19,7 @@ def fill_timeout_s(limits: RiskSettings, bar_s: int) -> int:
     return max(limits.max_price_age_s, MIN_BARS_TO_FILL * bar_s)
 
 
-def before_close(expires_at: int, closes_at: int) -> int:
+def expiry_before_close(expires_at: int, closes_at: int) -> int:
     """Return an entry order's expiry time, moved to just before the market's close if it would be later."""
     never_closes = closes_at == 0
     return expires_at if never_closes else min(expires_at, closes_at - 1)

@@ -16,8 +16,8 @@ from quorum.agents.goals.progress import drop_leg
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, proposed_again, retry_bars
-from quorum.agents.policy.sizing import before_close, fill_timeout_s
+from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, retry_bars, when_retried
+from quorum.agents.policy.sizing import expiry_before_close, fill_timeout_s
 from quorum.agents.risk.checks import all_failed_checks, collar_price
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.risk.proposals import propose_entry, propose_exit
@@ -132,7 +132,7 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
     entries_end_at, _ = flat_period(desk.book, instrument, desk.now)
     if instrument.entry_hours:
         entries_end_at = min(entries_end_at, instrument.entry_hours.closes_at(desk.now))
-    expires_at = before_close(min(expires_at, instrument.goal.entries_expire_at), entries_end_at)
+    expires_at = expiry_before_close(min(expires_at, instrument.goal.entries_expire_at), entries_end_at)
     return expires_at if expires_at < LATEST_NS else 0
 
 
@@ -169,7 +169,7 @@ def reject(desk: Desk, entry: OrderIntent, rejection: Rejection, previous_deferr
     """
     instrument = entry.instrument
     goal = instrument.goal
-    retry_when = proposed_again(rejection.reason)
+    retry_when = when_retried(rejection.reason)
     waits_for_exits = retry_when is When.EXIT  # other positions are being closed, which will free headroom
     ends_manual_trade = goal.is_manual and not waits_for_exits  # an operator's request gets only one try
 
@@ -225,7 +225,7 @@ def _ends_signal(entry: OrderIntent, rejection: Rejection) -> bool:
 
 def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, deferral: Deferral) -> None:
     """Ask for a decision at the first time, price or bar at which the reason for a rejection may have passed."""
-    retry_when = proposed_again(rejection.reason)
+    retry_when = when_retried(rejection.reason)
     if retry_when is When.EXIT:  # it waits for other positions to close, but not for ever
         agenda.set_timer(desk, exit_wait_ends_at(instrument, deferral.awaits_exits_since, desk.bar_s), instrument)
     elif rejection.reason == "stale price":

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.policy.rejections import When, proposed_again
+from quorum.agents.policy.rejections import When, when_retried
 from quorum.ledger.corporate_actions import new_level, restated
 from quorum.ledger.money import ZERO, add, plain, subtract
 from quorum.ledger.triggers import level_of
@@ -202,7 +202,7 @@ class Projection:
 
     def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
         self._end_waits(event)
-        if proposed_again(event.reason) is not When.NOT_REFUSED:
+        if when_retried(event.reason) is not When.NOT_REFUSED:
             self.refusals[event.instrument] = event
 
     def on_breaker_tripped(self, event: decisions.BreakerTripped) -> None:

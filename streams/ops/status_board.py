@@ -25,7 +25,8 @@ class StatusBoard:
         for position in status.holdings:
             if position.stops:
                 farthest_level = min(position.stops) if position.quantity > 0 else max(position.stops)
-                stop_levels[position.instrument, position.stop_kept] = float(farthest_level)
+                stop_location = position.stop_kept  # such as `venue`, or `executor` if no order rests at the venue
+                stop_levels[position.instrument, stop_location] = float(farthest_level)
 
         show_state_and_stops(status.book, BookGauges(status.state, status.money, stop_levels))
         self._status = status

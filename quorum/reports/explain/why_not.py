@@ -12,7 +12,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.policy.rejections import RETRY_S, When, proposed_again
+from quorum.agents.policy.rejections import RETRY_S, When, when_retried
 from quorum.display.formats import moment, span
 from quorum.market.calendar import calendar_of
 from quorum.projection.state import BookState, InstrumentStatus
@@ -316,7 +316,7 @@ def _ends_signal(order: OrderRequested) -> bool:
 
 def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int) -> bool:
     """Return whether a rejection still holds the book back. One that was due to a halt is explained by that halt."""
-    when = proposed_again(refusal.reason)
+    when = when_retried(refusal.reason)
     if when is When.NEW_SIGNAL:
         return grounds is None or grounds.seq <= refusal.seq
     return when not in (When.EVENT, When.OPEN) and refusal.observed_at > retried_by
@@ -453,7 +453,7 @@ def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Eve
             book = decoded_book(event.settings)
         elif isinstance(event, PositionChanged):
             held[event.instrument] = event.quantity
-        elif isinstance(event, TradeRejected) and proposed_again(event.reason) is not When.NOT_REFUSED:
+        elif isinstance(event, TradeRejected) and when_retried(event.reason) is not When.NOT_REFUSED:
             yield event, _of_refusal(timeline, event)
         elif isinstance(event, ConsensusFailed) and event.reason == "superseded":
             continue

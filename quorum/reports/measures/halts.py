@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.policy.rejections import When, proposed_again
+from quorum.agents.policy.rejections import When, when_retried
 from quorum.display.formats import day, iso, parse_iso
 from quorum.projection.handlers import handlers_of
 from quorum.projection.projection import Projection
@@ -89,7 +89,7 @@ class Halts:
 
     def is_refusal(self, event: TradeRejected) -> bool:
         """Return whether a rejection counts. A portfolio's purchase that waits for its sales does not."""
-        when = proposed_again(event.reason)
+        when = when_retried(event.reason)
         return when is not When.NOT_REFUSED and not (when is When.EXIT and self._has_weights)
 
     @property

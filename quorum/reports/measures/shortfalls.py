@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
+from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, when_retried
 from quorum.agents.policy.sizing import SCALINGS
 from quorum.projection.wording.describe import setting_of
 from quorum.projection.wording.reasons import because
@@ -126,7 +126,7 @@ class Shortfalls:
                 self._capped[clamp.limit].add(event.instrument, event.observed_at)
 
     def on_trade_rejected(self, event: TradeRejected) -> None:
-        when = proposed_again(event.reason)
+        when = when_retried(event.reason)
         if event.adds or (event.limit and when not in (When.EXIT, When.NOT_REFUSED)):
             self._denied[because(event.reason, event.limit)].add(event.instrument, event.observed_at)
         if when is When.EXIT and self._weights and not self._has_waited:

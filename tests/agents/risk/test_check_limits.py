@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from quorum.agents.policy.rejections import proposed_again
+from quorum.agents.policy.rejections import when_retried
 from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.agents.risk.limits import limits_of
 from quorum.ledger.margin import MarkedPosition, cushion
@@ -238,7 +238,7 @@ def test_the_docs_have_the_table() -> None:
     rejecting, reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[:2]
     documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| (.+) \|$", rejecting, re.MULTILINE)
     rows = (*CHECKS, *COUNTS)
-    assert documented == [(why, limit, proposed_again(why).name.lower().replace("_", " ")) for why, limit, _ in rows]
+    assert documented == [(why, limit, when_retried(why).name.lower().replace("_", " ")) for why, limit, _ in rows]
     names = re.findall(r"^\| `(\w+)` \|", reducing, re.MULTILINE)
     risk = dict.fromkeys({*names} - {"leverage"}, 50) | group(50) | {"max_quantity": {BTC: 1}}
     applied = (limit.name.partition(".")[0] for limit in limits_of(scene_with(risk, CROSS).desk))

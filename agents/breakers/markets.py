@@ -56,12 +56,14 @@ def measure_data_gap(desk: Desk, instrument: InstrumentState, limit_s: int) -> N
     now = desk.now
     too_long_ns = (limit_s + 1) * NS_PER_S  # the first whole second above the limit
 
-    # An instrument that the book no longer trades, or does not trade yet, needs data only while it has a position.
+    # An instrument that the book does not trade needs data only while it has a position. It may have left the universe,
+    # or be a future that is about to expire, or one that the book has yet to roll into.
     is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
     needs_data = not is_idle or instrument.position.quantity
     silent_since = (instrument.market.seen_at or now) if needs_data else now
 
     # A closed market sends nothing. So while a gap seems too long but includes a close, it counts from the next open.
+    # If the book enters only in certain hours, those take the place of the market's sessions.
     calendar = instrument.entry_hours or instrument.calendar
     while calendar and now - silent_since >= too_long_ns:
         has_closed_since = calendar.closes_at(silent_since) <= now

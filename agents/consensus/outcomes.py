@@ -375,8 +375,11 @@ def correct_for_late_action(desk: Desk, instrument: InstrumentState, action: Cor
 
 def _was_running_at(call: Call, time: int) -> bool:
     """Return whether a call had started before a time, and had not yet ended."""
-    has_started = not (call.awaited_start_price or call.is_superseded)
-    return has_started and call.running_since < time < (call.ended_at or NEVER)
+    # A call starts with the first price that could be traded, unless a newer answer has taken it back before that.
+    is_awaiting_start = call.awaited_start_price != ""
+    if is_awaiting_start or call.is_superseded:
+        return False
+    return call.running_since < time < (call.ended_at or NEVER)
 
 
 def _adjust_call(call: Call, action: CorporateActionTaken, market_price: float) -> None:

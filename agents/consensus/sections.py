@@ -121,7 +121,7 @@ def _context_fields(book: Book, instrument: InstrumentState, slots: frozenset[st
     """Return the `TermsPart` fields that the prompt's placeholders (`slots`) need, such as time, horizon and costs."""
     features = book.features
     fields: dict[str, Any] = {}
-    has_placeholders = bool(slots)
+    has_placeholders = bool(slots)  # false for a book with only built-in voters and no prompt, which needs no context
 
     # A masked prompt hides which instrument it is about. It needs the name too, in order to remove it from the texts.
     needs_name = "name" in slots or book.analysts.mask

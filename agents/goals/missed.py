@@ -31,9 +31,12 @@ def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
     """Alert about a missed trade if the goal's market entry is being dropped before any of it has filled."""
     goal = instrument.goal
     leg = goal.market_leg
+    if not leg or leg.has_filled:
+        return
 
     # A goal that keeps some position has only missed an add. A manual entry has its own alert.
-    if leg and not (leg.has_filled or goal.max_quantity or goal.is_manual):
+    keeps_position = goal.max_quantity != 0  # the most of the present position that the goal lets the book keep
+    if not (keeps_position or goal.is_manual):
         report(desk, instrument, leg.side, why)
 
 

@@ -25,9 +25,9 @@ MAX_EXIT_BACKOFF_S = 60
 
 
 def detect_outside_executor(desk: Desk, record: Event) -> None:
-    """Remember that a live book's orders go to a real executor, and are not simulated, if this record shows it.
+    """Remember that a live book's orders go to an executor outside the simulated exchange, if this record shows it.
 
-    Such a record is the book's first settings, or the acceptance of an order.
+    The book's first settings may say so outright. An acceptance shows it if the simulated exchange has not made its id.
     """
     if desk.is_live and shows_own_executor(record):
         desk.has_outside_executor = True
@@ -72,8 +72,8 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order_id: str, cancel_
         del orders.ended[oldest_id]
 
     # An end that the book did not expect counts as a rejection, and delays the next order of its kind.
-    has_expired = order.placed_at < order.expires_at <= desk.now
-    # A post-only entry that would have crossed is priced again with the next bar.
+    has_expired = order.placed_at < order.expires_at <= desk.now  # `expires_at` is 0 for an order that never expires
+    # A post-only entry that would have crossed is priced again with the next bar, unless its goal has set the price.
     is_priced_again = order.is_post_only and not order.params.limit
     # A purchase that has filled until the cash ran out is complete.
     is_cut_to_cash = cancel_reason == NO_CASH and instrument.position_on(order.params.side) != 0

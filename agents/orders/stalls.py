@@ -44,8 +44,10 @@ def cancel_stalled(desk: Desk, instrument: InstrumentState) -> None:
     orders = instrument.orders
     timeout_ns = STALL_TIMEOUT_S * (1 << min(orders.stall_count, MAX_DOUBLINGS)) * NS_PER_S
     for order in (*orders.working.values(), *orders.protective.values()):
-        # An order that the executor has not answered is left alone, because it would not answer a cancel either.
-        if order.is_canceling or order.progressed_at == 0:
+        # Only a closing order at the user's own executor gets a `progressed_at`, when it is accepted or partly filled.
+        # One that the executor has not answered is left alone, because a cancel would not be answered either.
+        is_watched = order.progressed_at != 0
+        if order.is_canceling or not is_watched:
             continue
         stalls_at = instrument.clock.after(order.progressed_at, timeout_ns)
         if desk.now < stalls_at:

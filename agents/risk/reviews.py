@@ -63,8 +63,9 @@ def review_wider_stop(
 
     The result is `pending` while the user's risk file has yet to answer.
     """
+    # In the middle of a futures roll, the position is between two contracts, and the roll remembers its entry price.
     entry_price = trade.pending_roll.entry_price if trade.pending_roll else instrument.entry_price()
-    entry_price = max(entry_price, FINEST_TICK)
+    entry_price = max(entry_price, FINEST_TICK)  # a future's may be 0 or less, also through the shifts of its rolls
 
     # A stop that can lose money must meet every limit that an entry's stop must meet.
     rejection = restriction_rejection(desk, instrument)
@@ -169,5 +170,6 @@ def _exposure_at_highest_fill(desk: Desk, instrument: InstrumentState, side: int
             order_price = params.trigger or params.limit or last_price
             fills_above = side > 0 if params.trigger else side < 0
             fill_prices.append(max(order_price, last_price) if fills_above else min(order_price, last_price))
-    exposure.unit_value = valuation.unit_value(desk, instrument, abs(max(fill_prices)))
+    highest_fill_price = abs(max(fill_prices))  # a future's price may be negative
+    exposure.unit_value = valuation.unit_value(desk, instrument, highest_fill_price)
     return exposure

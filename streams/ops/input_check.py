@@ -118,6 +118,7 @@ class _InputCheck:
             (change.observed_at, book_of(change.settings)) for change in run.events(BOOKS, BookChanged)
         ]
         self._worker_alerts = [alert for alert in run.events("alerts", AlertRaised) if alert.seq == 0]
+        """The alerts that workers have raised. Unlike a desk's, they stem from no journal record, so `seq` is 0."""
         self._intake = Intake(())
         self._intake.deployment = journal.deployment
         self._last_journaled: dict[_PartitionId, _JournaledInput] = {}
@@ -139,10 +140,9 @@ class _InputCheck:
 
     def add(self, record: RawRecord) -> None:
         """Count an input record as absent, unless it is in the journal or has a reason not to be."""
-        payload = record.value or b""
         try:
-            event = decode(payload)
-        except RefusedError:
+            event = decode(record.value or b"")
+        except RefusedError:  # no sequencer could have read it either
             return
         record.event = event
 
@@ -157,14 +157,21 @@ class _InputCheck:
                 self._last_journaled[partition] = _JournaledInput(seq, record.offset)
             return
 
-        has_dead_letter = (
-            record.location in self._refused_positions or sha256(payload).digest() in self._refused_digests
-        )
-        is_before_book_start = (
-            partition not in self._last_journaled and record.timestamp_ms < self._journal.first_tick_at // NS_PER_MS
-        )
-        if not (has_dead_letter or is_before_book_start or expected_refusal == DUPLICATE):
+        if not (self._has_dead_letter(record) or self._predates_book(record) or expected_refusal == DUPLICATE):
             self._absent_inputs.append(_AbsentInput(record, event, is_invalid=bool(expected_refusal)))
+
+    def _has_dead_letter(self, record: RawRecord) -> bool:
+        """Return whether a dead letter shows that an input was refused. It names its position, or has its bytes."""
+        digest = sha256(record.value or b"").digest()
+        return record.location in self._refused_positions or digest in self._refused_digests
+
+    def _predates_book(self, record: RawRecord) -> bool:
+        """Return whether an input may have been written before a sequencer began to read its partition for the book."""
+        # An earlier record of the partition that is in the journal proves that reading had begun.
+        if (record.topic, record.partition) in self._last_journaled:
+            return False
+        # By the book's first clock event, the sequencer was reading all partitions.
+        return record.timestamp_ms < self._journal.first_tick_at // NS_PER_MS
 
     def _expected_refusal(self, record: RawRecord, event: Event) -> str:
         """Return the class of reason for which a sequencer must refuse a record, or an empty string.

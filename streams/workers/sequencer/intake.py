@@ -232,12 +232,13 @@ class Intake:
     def accept(self, record: RawRecord, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
         """Validate an input record. Return its event with the names of the books that get it, or else a dead letter.
 
-        There may be no such book. If this machine's clock may be wrong, `latest` is the latest time that could be true.
-        Events dated up to then are accepted, and their time is set back to `now`.
+        The list of books may be empty. If this machine's clock may be behind, `latest` is the latest that the true time
+        could be. Events dated up to then are accepted, and their time is set back to `now`.
         """
         topic = record.topic
+        latest_true_time = latest if latest > now else now  # noqa: FURB136 - `max` is slow
         try:
-            event = self._decode_and_check(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
+            event = self._decode_and_check(record, latest_true_time)
             identity = identity_of(topic, event.book or event.key, event.id)
             if identity in self._accepted_checksums or identity in self._journaled_checksums:
                 raise self._duplicate_error(identity, event)
@@ -266,8 +267,11 @@ class Intake:
             event = _dated_back(event, now)
         return event, books
 
-    def _decode_and_check(self, record: RawRecord, now: int) -> Event:
-        """Return a record's event. Raises RefusedError if it is malformed, misdirected, misdated or a false price."""
+    def _decode_and_check(self, record: RawRecord, latest_true_time: int) -> Event:
+        """Return a record's event. Raises RefusedError if it is malformed, misdirected, misdated or a false price.
+
+        `latest_true_time` is the latest that it could be now, given that this machine's clock may be behind.
+        """
         if record.value is None:
             raise RefusedError("record", "", "is empty")
         event = record.event
@@ -289,7 +293,8 @@ class Intake:
             signed_command = event
 
         # A kill or a pause counts even from a fast clock, because a book that cannot be stopped is worse.
-        is_from_the_future = event.observed_at > now and is_in_the_future(topic, event.observed_at, now)
+        is_ahead = event.observed_at > latest_true_time  # rarely true, so most records are spared the call below
+        is_from_the_future = is_ahead and is_in_the_future(topic, event.observed_at, latest_true_time)
         if is_from_the_future and event_type not in _STOP_COMMANDS:
             if signed_command:  # its id counts as used, or anyone could replay it once its time has come
                 self._remember_accepted(identity_of(topic, "", event.id), _UNKNOWN_CHECKSUM)

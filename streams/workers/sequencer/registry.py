@@ -204,7 +204,8 @@ def file_of(settings: str) -> Book:
     if is_current(settings):
         return book
 
-    # A release without default rates stored 0 where the file had no rate. The same file now gets the defaults.
+    # Up to 0.4.0, holding a position overnight was free unless the file named a rate, so a missing rate is read as 0.
+    # The same file now gets the default rates for borrowing, funding and loans. None selects a default.
     fees = {name: _with_default_rates(rates) for name, rates in book.venue.fees.items()}
     interest = {name: replace(rates, debit_pct=rates.debit_pct or None) for name, rates in book.venue.interest.items()}
     venue = replace(_with_default_rates(book.venue), debit_pct=VenueSettings().debit_pct, fees=fees, interest=interest)
@@ -212,5 +213,8 @@ def file_of(settings: str) -> Book:
 
 
 def _with_default_rates[F: Fees](fees: F) -> F:
-    """Return the fees with the default funding rate, and with the default borrowing rate in place of 0."""
+    """Return fees that were stored by 0.4.0 or earlier, with today's defaults for the rates that their file lacked.
+
+    Those releases had no setting for the funding rate, and stored a missing borrowing rate as 0. None is its default.
+    """
     return replace(fees, borrow_pct=fees.borrow_pct or None, funding_pct=Fees().funding_pct)

@@ -101,7 +101,7 @@ class StrategyProcess:
     def restore(self, snapshot: bytes) -> bool:
         """Restore the strategy's state from a snapshot, and return whether that succeeded."""
         self._call("restore", snapshot)
-        return self.seq > 0
+        return self.seq > 0  # the reply has updated `seq`, which a new runner leaves at 0 if the snapshot is unreadable
 
     def kill(self) -> None:
         """End the child. Any thread may call this."""

@@ -40,7 +40,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import partitions_of
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.desk.progress import part_key, processed
+from quorum.streams.workers.desk.progress import build_progress_report, role_key
 from quorum.streams.workers.paper.account import PaperBook, paper_executor_key
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.sequencer.intake import Intake
@@ -81,7 +81,7 @@ class Answer(NamedTuple):
 
 def time_notice_key(book: str) -> str:
     """Return the key of the records on `progress` by which a rehearsal's sequencer tells the executor the time."""
-    return part_key(book, ROLE)
+    return role_key(book, ROLE)
 
 
 class RehearsalExecutor(PaperExecutor):
@@ -361,7 +361,7 @@ class RehearsalSequencer(WorkerService):
         """Send the executor a time notice, optionally with a market event ahead of its record. Nothing is journaled."""
         self._notice_count += 1
         notice_id = derived_id(self._name, ROLE, self._notice_count)
-        time_notice = processed(notice_id, self._name, self._journal.seqs[self._name], now, part=ROLE)
+        time_notice = build_progress_report(notice_id, self._name, self._journal.seqs[self._name], now, role=ROLE)
         self._last_notice_id = time_notice.id
         headers = [] if row is None else [(ROW, encode(row))]
         produce(self._publisher, self._kafka.name(PROGRESS), time_notice, self._partition, *headers)

@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers
 from quorum.streams.workers.desk.partition import SNAPSHOTS_AT_ONCE, DeskPartition
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from tests.support.agents.builders import clock, make_input
 from tests.support.integration.desk import HISTORY, PARTITION, by_topic, expected, outputs, process_all, publish
 from tests.support.patience import PATIENCE_S
@@ -42,7 +42,7 @@ from quorum.streams.agents.decide_orders import decide_on
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.workers.desk import partition as desk
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_partition
 from quorum.schemas.topics import JOURNAL
@@ -161,7 +161,7 @@ def test_a_desk_ignores_the_progress_of_an_executor(kafka: Kafka) -> None:
     publish(kafka, HISTORY, 5)
     process_all(kafka)
     before = outputs(kafka)
-    progress = processed("t", HISTORY.book.name, 1, HISTORY.journal[0].observed_at, part="executor")
+    progress = build_progress_report("t", HISTORY.book.name, 1, HISTORY.journal[0].observed_at, role="executor")
     producer = Producer(kafka.producer())
     producer.produce(
         kafka.name(PROGRESS),

@@ -12,7 +12,7 @@ from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.topic_watcher import KafkaFollower
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from tests.support.patience import PATIENCE_S
 from tests.support.projection.timeline.live_runs import filled
 from tests.support.simulation.harness import (
@@ -40,7 +40,7 @@ def publish(kafka: Kafka, run: Run) -> None:
         producer.produce(
             kafka.name(JOURNAL), encode(entry), partition=partition_of(book), headers=list(headers), timestamp=1
         )
-        for event in (*answers, processed(f"p{entry.seq}", book, entry.seq, entry.observed_at)):
+        for event in (*answers, build_progress_report(f"p{entry.seq}", book, entry.seq, entry.observed_at)):
             producer.produce(kafka.name(TOPIC_OF[type(event)]), encode(event), key=book, partition=0)
     assert producer.flush(PATIENCE_S) == 0
 

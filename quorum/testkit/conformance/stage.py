@@ -32,7 +32,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.testkit.conformance.transcript import ExecutorReport, Transcript
 
 QUOTE_EVERY_S = 0.2
@@ -166,7 +166,9 @@ class KafkaStage(ConformanceStage):
 
     def report(self) -> None:
         report_id = derived_id(self.run, PROGRESS, self._seq)
-        progress = processed(report_id, self._book.name, self._seq, self._entry_at, orders=len(self.seen.sent))
+        progress = build_progress_report(
+            report_id, self._book.name, self._seq, self._entry_at, orders=len(self.seen.sent)
+        )
         self._produce(PROGRESS, progress, partition=self._partition)
         if self._producer.flush(CONFIRM_S):
             raise KafkaError(f"Kafka at {self._kafka.bootstrap} does not accept orders; check the broker")

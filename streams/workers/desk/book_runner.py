@@ -33,7 +33,7 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.workers.desk.executor_watch import ExecutorWatch
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.desk.valuation import MAX_NAMED_INSTRUMENTS, value_of
 
 COMPRESSION = 1
@@ -364,7 +364,7 @@ class BookRunner:
         has_undeclared_executor = bool(desk and desk.has_outside_executor and not desk.book.accounts)
 
         # The lists of instruments are limited, because a report is published after almost every fetch.
-        return processed(
+        return build_progress_report(
             derived_id(f"{self.name}/{self.output_hash.hex()}", "desk", self.seq),
             self.name,
             self.seq,

@@ -51,7 +51,7 @@ from quorum.schemas.events.operations import AccountSaved, JournalProcessed, Sta
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.book_runner import BookRunner
-from quorum.streams.workers.desk.progress import part_key, processed
+from quorum.streams.workers.desk.progress import build_progress_report, role_key
 from quorum.streams.workers.paper.rebuild import rebuild_exchange
 
 Order = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
@@ -512,12 +512,12 @@ class PaperBook:
         It is the same event as a desk's, but two fields differ in meaning. `orders` counts the exchange's answers so
         far. `requests` counts what needs market data, such as open orders and margined positions.
         """
-        return processed(
+        return build_progress_report(
             derived_id(f"{self.name}/{cause}", "executor", self.seq),
             self.name,
             self.seq,
             self.now,
-            part=PROGRESS_SOURCE,
+            role=PROGRESS_SOURCE,
             cause=cause,
             due=self.exchange.due,
             orders=self._answer_count,
@@ -677,4 +677,4 @@ def _checksum(answer: Answer) -> int:
 
 def paper_executor_key(book: str) -> str:
     """Return the key of the paper executor's snapshots and progress reports for a book."""
-    return part_key(book, PROGRESS_SOURCE)
+    return role_key(book, PROGRESS_SOURCE)

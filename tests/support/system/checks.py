@@ -53,7 +53,7 @@ from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.runtime import live
 from quorum.streams.transports.kafka import wire
 from quorum.streams.transports.kafka.records import checkpoint_of, journal_records_of, read_trusted
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.invariants import check_lives, check_placements
@@ -254,7 +254,9 @@ class BookChecks:
             if order.id not in self._submitted:
                 self._submitted.add(order.id)
                 paper.add_order(0, order, message.timestamp()[1] * NS_PER_MS)
-        paper.update_progress(processed("", paper.name, len(self.entries), 0, orders=len(self._derived[ORDERS])))
+        paper.update_progress(
+            build_progress_report("", paper.name, len(self.entries), 0, orders=len(self._derived[ORDERS]))
+        )
         paper.advance()
         self._answers += map(encode, paper.release(NEVER - 1))
         found = [message.value() for message, _ in self._topics.of(self.book, PAPER_FILLS)]

@@ -29,7 +29,7 @@ from quorum.schemas.topics import (
 from quorum.streams.transports.kafka.records import checkpoint_of, header_of
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import OFFSET
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.gateway.gateway import GROUP
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.system.checks import INPUTS, Topics
@@ -87,7 +87,7 @@ def _check_accounts(book: Book, topics: Topics) -> None:
         for _, decision in _since(decisions, paper.offsets.books):
             paper.add_settings_answer(0, decision)
         count = len({order.id for _, order in orders if order.seq <= seq})
-        paper.update_progress(processed("", book.name, seq, 0, orders=count))
+        paper.update_progress(build_progress_report("", book.name, seq, 0, orders=count))
         paper.advance()
         if paper.seq != seq:
             raise ViolationError("unsafe", f"{what} skips records that entry {paper.seq + 1} needs")

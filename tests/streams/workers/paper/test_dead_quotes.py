@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.replay.venue import Row, bar, book_of, frame_of, order, quote, sent, trade
 
@@ -16,7 +16,7 @@ def fill_prices(before: list[Row], request: OrderRequested, after: list[Row]) ->
     for row in range(len(rows)):
         book.add_record(row, rows.event(row, "scene", row + 1))
     book.add_order(0, replace(sent(request, at), book="scene", seq=len(before)), at)
-    book.update_progress(processed("desk", "scene", len(rows), at, orders=1))
+    book.update_progress(build_progress_report("desk", "scene", len(rows), at, orders=1))
     book.advance()
     return [float(each.price) for each in book.release(NEVER - 1) if type(each) is OrderFilled]
 

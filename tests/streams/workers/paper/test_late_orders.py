@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRequested
-from quorum.streams.workers.desk.progress import processed
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.replay.venue import COIN, book_of, cancel, describe, frame_of, ns, order, sent, trade
 
@@ -23,7 +23,7 @@ def answers_to(*sent_at: tuple[float, OrderRequested | CancelRequested]) -> list
         request_sent = replace(sent(request, ns(60)), book="scene", seq=1)
         book.add_order(offset, request_sent, ns(second))
         book.add_order(offset + len(sent_at), request_sent, ns(second + 300))  # a restarted desk sends it again
-    book.update_progress(processed("desk", "scene", len(rows), ns(0), orders=len(sent_at)))
+    book.update_progress(build_progress_report("desk", "scene", len(rows), ns(0), orders=len(sent_at)))
     book.advance()
     return [describe(answer) for answer in book.release(NEVER - 1) if type(answer) is not OrderAccepted]
 

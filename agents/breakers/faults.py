@@ -226,7 +226,7 @@ def why_entry_missed(book: Book, instrument: InstrumentState, entry: Order, reas
         return f"an entry of {unfilled:f} is dropped, because {reason.removeprefix(DECLINED)}"
 
     # Otherwise only a market order at a real venue is expected to fill in full.
-    waits_for_price = entry.params.limit or entry.params.trigger or book.execution.rests
+    waits_for_price = entry.params.limit or entry.params.trigger or book.execution.entries_rest
     is_simulated = not book.accounts
     if entry.is_canceling or waits_for_price or is_simulated:
         return ""

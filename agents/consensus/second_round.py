@@ -62,7 +62,7 @@ def _ask_again_or_decide(desk: Desk, question_id: str) -> Sequence[VoteResult]:
     # Only a voter that reads the prompt, and may see another's reasoning, can be asked again.
     book = desk.book
     cast_votes = tally.cast_votes_on(question)
-    models_to_ask = book.hearers([vote.model for vote in cast_votes])
+    models_to_ask = book.second_round_voters([vote.model for vote in cast_votes])
     if not (models_to_ask and tally.is_disputed(book.consensus, question, cast_votes, models_to_ask)):
         return tally.end_first_round(desk, question_id, asked_again=())
 

@@ -36,7 +36,7 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     if request.limit_price:
         rests_s = desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, LIMIT_RESTS_BARS * desk.bar_s)
         lifetime_s = max(lifetime_s, rests_s)
-    elif desk.book.execution.rests:  # the setting `execution.style` turns the market entry into a limit order
+    elif desk.book.execution.entries_rest:  # the setting `execution.style` turns the market entry into a limit order
         lifetime_s += styles.lifetime_s(desk)
 
     # The goal has one entry, or none if the request is to be flat. In that case nothing expires.

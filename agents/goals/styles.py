@@ -14,7 +14,7 @@ LIFETIME_BARS = 5
 
 def applies_to(book: Book, goal: Goal, leg: SizedLeg) -> bool:
     """Return whether an entry gets its limit price from the book's style. One with a price of its own does not."""
-    return book.execution.rests and leg is goal.market_leg
+    return book.execution.entries_rest and leg is goal.market_leg
 
 
 def limit_price(desk: Desk, instrument: InstrumentState, leg: SizedLeg) -> Decimal | None:

@@ -79,7 +79,7 @@ def _why_target_invalid(
             return f"the weight of {name} has a price or a quantity; weights are shares of equity, at the market"
 
         # `at` names an auction, which trades at the market. Some execution styles enter with resting limits instead.
-        if leg.at and book.execution.rests:
+        if leg.at and book.execution.entries_rest:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
 
         if not abs(leg.size) <= max_size:  # also for NaN

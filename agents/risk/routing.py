@@ -80,7 +80,7 @@ def _route_via(desk: Desk, listing: InstrumentState, entry: OrderIntent) -> Rout
     price = max(exact(listing.market.price), ZERO)
     side = entry.leg.side
     limit = entry.params.limit
-    would_rest = side * (price - limit) > ZERO if limit else desk.book.execution.rests
+    would_rest = side * (price - limit) > ZERO if limit else desk.book.execution.entries_rest
     is_maker = would_rest and not entry.params.trigger
     fee_bps = desk.book.venue.at(listing.name).in_bps(listing.spec, listing.market.price, side, rests=is_maker)
 

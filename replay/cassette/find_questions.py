@@ -97,7 +97,7 @@ class Collector:
         """Yield dummy requests for each second round of voting that might follow, to estimate its maximum cost."""
         book = self._book
         reasons = "x" * REASON_CHARS
-        hearers = book.hearers(
+        second_round_voters = book.second_round_voters(
             [name for name in book.asked if name != book.analysts.screen or name in book.analysts.models]
         )
         opinions = [
@@ -107,7 +107,7 @@ class Collector:
             for name in book.analysts.models
         ]
         for first in self._firsts:
-            if first.question in self._incomplete and first.model in hearers:
+            if first.question in self._incomplete and first.model in second_round_voters:
                 heard = prompt_of(book, first.model, opinions)
                 yield replace(first, id=SECOND_ROUND + first.id, prompt=(*first.prompt, *heard))
 

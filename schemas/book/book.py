@@ -269,7 +269,7 @@ class Book(Section, frozen=True, kw_only=True):
         names = self.analysts.screen, *self.analysts.models, *(each.model for each in self.rollout.candidates)
         return tuple(dict.fromkeys(filter(None, names)))
 
-    def hearers(self, speakers: Sequence[str]) -> tuple[str, ...]:
+    def second_round_voters(self, speakers: Sequence[str]) -> tuple[str, ...]:
         """Return the voters among `speakers` that can take part in a second round of voting.
 
         Such a voter reads the prompt and may see at least one other voter's reasoning. A voter without access to texts

@@ -177,7 +177,7 @@ def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _timing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     at = book.execution.at
     strategy = book.strategy
-    if at != "now" and book.execution.rests:
+    if at != "now" and book.execution.entries_rest:
         yield "execution.at", f"a limit entry cannot be timed for the {at}; remove this, or execution.style"
     votes_lead = book.asked and not book.votes_on_weights and (strategy.rule == "none" or strategy.mode == "override")
     if at in ("open", "close") and votes_lead:
@@ -332,7 +332,7 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         )
     if book.consensus.fallback and book.consensus.fallback not in asked:
         yield "consensus.fallback", f"model {book.consensus.fallback!r} is not in `analysts.models`"
-    if book.consensus.second_round and set(asked) <= set(book.models) and not book.hearers(asked):
+    if book.consensus.second_round and set(asked) <= set(book.models) and not book.second_round_voters(asked):
         yield (
             "consensus.second_round",
             (

@@ -27,6 +27,6 @@ class ExecutionSettings(Section, frozen=True, kw_only=True):
     `BTC/USDT@binance` and `BTC/USDT@kraken`, then count as one position."""
 
     @property
-    def rests(self) -> bool:
+    def entries_rest(self) -> bool:
         """Return whether entries wait in the venue's order book."""
         return self.style != "market"

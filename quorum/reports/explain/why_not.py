@@ -284,7 +284,7 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
         yield _shown_by("risk", held.refusal, "That was the latest attempt to enter.", setting_of(held.refusal.limit))
         return
     kinds: list[type[PositionChanged | OrderRejected | OrderExpired]] = [PositionChanged, OrderRejected]
-    if book.execution.rests:
+    if book.execution.entries_rest:
         kinds.append(OrderExpired)
     recent = timeline.up_to(state.seq, RECENT_ORDERS, kinds)
     last = next((event for event in reversed(recent) if event.key == held.instrument), None)

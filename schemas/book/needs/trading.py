@@ -233,7 +233,7 @@ TRADING_NEEDS = (
     Need(
         "execution.offset_bps execution.lifetime_s",
         f"on market orders; set execution.style to `limit` or `post_only`, {_OR_REMOVE}",
-        lambda _, execution: execution.rests,
+        lambda _, execution: execution.entries_rest,
         "execution.style",
     ),
     Need(

@@ -26,7 +26,7 @@ def wrong_entries(event: Event, checker: Checker) -> Iterator[str]:
         yield from _of_routing(event, checker)
     elif isinstance(event, CancelRequested) and event.order not in checker.orders:
         yield "a cancel came before its order"
-    elif isinstance(event, OrderRequested) and event.role == "entry" and book.execution.rests:
+    elif isinstance(event, OrderRequested) and event.role == "entry" and book.execution.entries_rest:
         yield from _of_style(event, checker)
     elif isinstance(event, OrderFilled) and event.liquidity == "taker":
         order = checker.orders.get(event.order)

@@ -23,7 +23,7 @@ def of_execution(book: Book) -> Iterator[Caveat]:
             " its volume. Nobody can trade there",
             Remedy("remove {setting} to trade at the next open", "execution.at"),
         )
-    if book.execution.rests:
+    if book.execution.entries_rest:
         yield Caveat(
             "queue",
             "Limit entries were last in the queue: they filled only when the price went through them."

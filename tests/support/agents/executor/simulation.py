@@ -384,7 +384,7 @@ class Session:
 
     def _feed_prices(self) -> None:
         world = self.world
-        if world.desk.book.execution.rests or self.has_exits or world.desk.book.code:
+        if world.desk.book.execution.entries_rest or self.has_exits or world.desk.book.code:
             for key, quote in self.engine.quotes.items():
                 world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
 

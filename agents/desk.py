@@ -189,8 +189,8 @@ class Desk:
         """Whether indicators are computed. A live book always computes them, because its settings may change."""
         self.awaits_answers = self.is_live and book.strategy.is_hosted
         """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
-        self.watches_losses = book.breakers.measure("equity")
-        self.watches_prices = book.breakers.measure("prices")
+        self.watches_losses = book.breakers.any_measures("equity")
+        self.watches_prices = book.breakers.any_measures("prices")
 
     def _start_state(self) -> None:
         """Set the saved attributes to those of a new book."""
@@ -417,7 +417,8 @@ def _saved_attributes(owner: Desk | InstrumentState) -> dict[str, object]:
 def _breaker_at_other_venue(instrument: InstrumentState, responses: tuple[str, ...]) -> str:
     """Return the name of a breaker at another venue of a routed symbol that has one of these responses, or "".
 
-    A breaker that closes or asks covers a symbol at all its venues, so that routing is no way around it.
+    A breaker that only stops entries concerns its venue alone. Any other, such as one that closes or asks, covers a
+    symbol at all its venues, so that routing is no way around it.
     """
     other_listings = (listing for listing in instrument.listings if listing is not instrument)
     for listing in other_listings:

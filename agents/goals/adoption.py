@@ -78,9 +78,12 @@ def make_goal(
         elif leg.size:
             _hold_fraction(desk, instrument, leg, old_goal, equity)
 
-    # The legs that wait for a price are sized on top of that one.
-    if len(resting_legs) == len(target.legs):
+    # A target that does not say what to hold now lets an exit that has begun go on.
+    do_all_legs_rest = len(resting_legs) == len(target.legs)
+    if do_all_legs_rest:
         _keep_unfinished_exit(instrument, old_goal)
+
+    # The legs that wait for a price are sized on top of the market leg.
     if resting_legs:
         _add_resting_legs(instrument, resting_legs, old_goal, desk.now)
 
@@ -101,7 +104,8 @@ def _replace_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: D
 
     trade = instrument.trade
     if trade and trade.side != goal.side:
-        # The exit will quote the reason of the target that left the position, even if newer ones follow.
+        # The exit will quote the reason of the target that left the position, even if newer ones follow. That does
+        # not apply if something else, such as a stop, has already begun to close it.
         if old_goal.side == trade.side and not trade.ended_by:
             trade.exit_reason = goal.reason
         if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
@@ -115,8 +119,9 @@ def _replace_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: D
         if goal.full_quantity != old_goal.full_quantity:
             trade.size = present_size(desk, instrument, equity) or trade.size
 
+    # Until its legs say otherwise, the goal keeps the open position on its side.
     goal.max_quantity = keepable_position(instrument, goal.side).quantity
-    goal.time_limit_side = goal.side
+    goal.time_limit_side = goal.side  # the side to give up when the target's time limit passes
 
 
 def _keep_unfinished_exit(instrument: InstrumentState, old_goal: Goal) -> None:
@@ -168,7 +173,11 @@ def set_levels(goal: Goal, levels: Levels | None) -> None:
 
 
 def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: Goal, equity: Decimal) -> None:
-    """Give the new goal its market leg, which holds a fraction of a full position. It may keep, cut or enlarge one."""
+    """Give the new goal its market leg, which holds a fraction of a full position.
+
+    A target that repeats the old one keeps its market leg. Otherwise the wanted size is compared with that of the open
+    position, which is then kept, cut or enlarged.
+    """
     goal = instrument.goal
     legs = goal.target.legs if goal.target else ()
 
@@ -178,7 +187,8 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
     # A ladder that is repeated must not undo what its other legs have traded, or the levels that they have set.
     old_legs = old_goal.target.legs if old_goal.target and is_comparable else ()
     tick = instrument.spec.tick_size
-    if old_legs and _sizes_and_prices(old_legs, tick) == _sizes_and_prices(legs, tick):
+    repeats_all_legs = old_legs and _sizes_and_prices(old_legs, tick) == _sizes_and_prices(legs, tick)
+    if repeats_all_legs:
         goal.market_leg = old_goal.market_leg
         goal.max_quantity = old_goal.max_quantity
         set_levels(goal, _changed_levels(old_legs[legs.index(leg)].levels, leg.levels))
@@ -189,19 +199,19 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
     wanted_size = abs(leg.size)
     min_change = max(SIZE_TOLERANCE, (desk.book.exits.min_resize_pct or 0.0) / 100 - SIZE_TOLERANCE)
     old_leg = old_goal.market_leg
-    is_repeated = is_comparable and old_leg is not None and abs(old_leg.size - wanted_size) < SIZE_TOLERANCE
+    repeats_size = is_comparable and old_leg is not None and abs(old_leg.size - wanted_size) < SIZE_TOLERANCE
 
     # A changed size is that share of the present equity, whatever the position was bought for. So the position is
     # revalued. If prices have already brought it near the wanted size, it counts as that size.
     open_size, open_quantity = keepable_position(instrument, goal.side)
-    asks_for_other_size = not is_repeated and abs(wanted_size - open_size) >= min_change
+    asks_for_other_size = not repeats_size and abs(wanted_size - open_size) >= min_change
     if instrument.trade and open_quantity and asks_for_other_size:
         open_size = present_size(desk, instrument, equity)
         instrument.trade.size = open_size if abs(wanted_size - open_size) >= min_change else wanted_size
 
     is_position_within_target = open_size < wanted_size + SIZE_TOLERANCE
     wants_no_increase = wanted_size < open_size + min_change
-    if old_leg and is_repeated and is_position_within_target:
+    if old_leg and repeats_size and is_position_within_target:
         # The same entry goes on as it was sized.
         goal.market_leg = old_leg
     elif open_quantity and wants_no_increase:
@@ -352,7 +362,8 @@ def _add_resting_legs(instrument: InstrumentState, legs: list[Leg], old_goal: Go
     """Sort a target's legs that wait for a price into three lists of the new goal.
 
     `scale_outs` are limit exits, largest remaining position first. `resting_entries` are still to fill, smallest first.
-    `filled_entries` are steps of a ladder that the open position already covers, and need no order.
+    `filled_entries` are steps of a ladder that the open position already covers, and need no order. An exit from the
+    other side, and an entry that the market leg covers, have nothing to trade and are left out.
     """
     goal = instrument.goal
     open_size, open_quantity = keepable_position(instrument, goal.side)

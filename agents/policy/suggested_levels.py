@@ -9,6 +9,7 @@ MIN_DISTANCE_ATRS = 0.1
 MAX_DISTANCE_FRACTION = 0.5
 """A level's maximum distance from the price, as a fraction of it. One that is farther away protects nothing."""
 MIN_DISTANCE = 1e-6
+"""The floor of a distance or a loss, as a fraction of the price, where sizing and levels need one above 0."""
 
 
 def without_implausible_levels(verdict: VerdictGiven, price: float, atr: float) -> tuple[VerdictGiven, str]:

@@ -120,7 +120,7 @@ def _drop_small_add(desk: Desk, entry: OrderIntent) -> None:
     leg = entry.leg
 
     # Only a new add gets a rejection in the log. The rest of an earlier order does not, nor does less than one lot
-    # beside a large position, nor the rebalancing of a portfolio's weight.
+    # beside a large position, which is mere rounding, nor the rebalancing of a portfolio's weight.
     is_large_position = instrument.position_on(leg.side) >= MANY_LOTS * instrument.spec.lot_size
     is_rounding = leg is instrument.goal.market_leg and entry.quantity == 0 and is_large_position
     is_new_add = not (leg.is_approved or leg.has_filled or is_rounding)

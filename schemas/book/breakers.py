@@ -104,7 +104,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         """Return whether any of these breakers is on."""
         return any(self.limit(breaker) is not None for breaker in breakers)
 
-    def measure(self, source: str) -> bool:
+    def any_measures(self, source: str) -> bool:
         """Return whether any breaker is on whose `BreakerRow.measures` is `source`."""
         return self.uses(name for name, row in BREAKERS.items() if row.measures == source)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from quorum.agents.breakers.strategy import FAILED_BREAKER
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving_changes
 from quorum.agents.running import outstanding_by_instrument, withdrawable_cash
@@ -99,13 +100,18 @@ def rule_effects(desk: Desk, after: Book) -> list[str]:
 
 
 def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: Book) -> list[str]:
-    """Restore a desk from its snapshot, and return the lines of `rule_effects`. This runs the user's code."""
+    """Restore a desk from its snapshot, and describe what the settings `after` do to its strategy and positions.
+
+    This runs the user's strategy files, old and new.
+    """
     desk = Desk(before, began_at)
     desk.restore(snapshot)
 
-    new_runner = CodeHost(with_new_settings(desk, after), live(after.code))
+    # The loader runs the files that the new settings name, and others only if this machine trusts them.
+    load_trusted = live(after.code)
+    new_runner = CodeHost(with_new_settings(desk, after), load_trusted)
     try:
-        old_strategy = CodeHost(desk, live(after.code)).strategy
+        old_strategy = CodeHost(desk, load_trusted).strategy
     except BookError:  # for example, its file is not trusted on this machine
         old_strategy = None
 
@@ -117,7 +123,7 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
             f"  the rule may need about {missing_bars:,} more bars, and gives no signal to enter or exit where they are"
             " missing; `quorum live --warm-up` skips the wait"
         )
-    if "rule" in desk.breakers.restrictions:
+    if FAILED_BREAKER in desk.breakers.restrictions:
         lines.append(f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`")
     return lines
 

@@ -72,15 +72,15 @@ _EXECUTION_REPORTS = OrderAnswer | PlacementStarted | PlacementChanged
 class KafkaWatcher(Watcher):
     """Reads the topics of a namespace into an overview."""
 
-    def __init__(self, kafka: Kafka, newest: Mapping[str, int] | None = None) -> None:
-        """Prepare to read `newest[topic]` recent offsets of each partition of the given topics.
+    def __init__(self, kafka: Kafka, offset_counts: Mapping[str, int] | None = None) -> None:
+        """Prepare to read the topics in `offset_counts`, which says how many recent offsets of each partition to read.
 
-        Without `newest`, all topics of a full overview are read, and open transactions that block them are reported.
+        Without it, all topics of a full overview are read, and open transactions that block them are reported.
         """
-        super().__init__(newest)
+        super().__init__(offset_counts)
         self._kafka = kafka
         self._reader = _reader(kafka)
-        self._transactions = TransactionWatch(kafka, _TRADING_TOPICS) if newest is None else None
+        self._transactions = TransactionWatch(kafka, _TRADING_TOPICS) if offset_counts is None else None
         self._journal_end_offsets = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
 
     def skip_missing_topics(self) -> str:
@@ -273,7 +273,7 @@ class KafkaFollower(TimelineFollower):
     def _load(self) -> None:
         """Build the timelines from all of the desks' outputs, but from only a recent window of the journals."""
         start_offsets = self._window_start_offsets()
-        checkpoints = self._checkpoints_before(start_offsets)
+        checkpoints = self._first_checkpoints(start_offsets)
         self._last_skipped_seq = {
             book: seq for checkpoint in checkpoints.values() for book, seq in checkpoint.seqs.items()
         }
@@ -331,14 +331,17 @@ class KafkaFollower(TimelineFollower):
             start_offsets[topic, number] = max(first_offset, offset)
         return start_offsets
 
-    def _checkpoints_before(self, start_offsets: Mapping[PartitionId, int]) -> dict[int, SequencerCheckpoint]:
-        """Return, by number of a journal partition whose start is skipped, its last checkpoint before the window."""
+    def _first_checkpoints(self, start_offsets: Mapping[PartitionId, int]) -> dict[int, SequencerCheckpoint]:
+        """Return the first checkpoint from `start_offsets` on of each journal partition whose beginning is skipped.
+
+        The keys are the partitions' numbers. A partition without a checkpoint there gets an empty one.
+        """
         checkpoints = {}
         for number in range(PARTITIONS):
             start_offset = start_offsets[JOURNAL, number]
             if start_offset > 0:
-                newest_first = map(checkpoint_of, read_partition(self._kafka, JOURNAL, number, start_offset))
-                checkpoints[number] = next(filter(None, newest_first), SequencerCheckpoint())
+                oldest_first = map(checkpoint_of, read_partition(self._kafka, JOURNAL, number, start_offset))
+                checkpoints[number] = next(filter(None, oldest_first), SequencerCheckpoint())
         return checkpoints
 
     def _queue_inputs_before_window(self, checkpoints: Mapping[int, SequencerCheckpoint]) -> None:

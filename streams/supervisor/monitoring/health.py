@@ -55,7 +55,7 @@ class ServiceStatus(msgspec.Struct, frozen=True):
         return failing_until - self.troubled_since >= TROUBLED_S
 
 
-Included = Callable[[], tuple[dict[str, ServiceStatus], dict[str, str]]]
+ReadChildState = Callable[[], tuple[dict[str, ServiceStatus], dict[str, str]]]
 """Returns a child process's services, and the reasons why it is not ready."""
 
 
@@ -69,7 +69,7 @@ class Health:
         self._services: dict[str, ServiceStatus] = {}
         self._probes: dict[str, Callable[[], str]] = {}
         self._page_fields: dict[str, Callable[[], object]] = {}
-        self._included: dict[str, Included] = {}
+        self._child_state_readers: dict[str, ReadChildState] = {}
         self._lock = threading.Lock()
 
     def starting(self, service: str) -> None:
@@ -101,7 +101,7 @@ class Health:
 
         The wait is at least `asked_s`, which a server has asked for. `draw` is a random number for jitter.
         """
-        self._set_status(service, state, error, restarts=1)
+        self._set_status(service, state, error, has_failed=True)
         metrics.RESTARTS.labels(service).inc()
         return backoff_s(self._services[service].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
 
@@ -123,17 +123,18 @@ class Health:
         with self._lock:
             self._page_fields[name] = value
 
-    def include(self, process: str, read_state: Included) -> None:
+    def include(self, process: str, read_state: ReadChildState) -> None:
         """Count a child process's services as this worker's, with the name of the process before theirs.
 
         `read_state` returns the child's services and the reasons why it is not ready. It must not block.
         """
         with self._lock:
-            self._included[process] = read_state
+            self._child_state_readers[process] = read_state
 
-    def _set_status(self, service: str, state: State, detail: str = "", restarts: int = 0) -> None:
-        """Record a service's new state. `restarts` is 1 if it has just failed, and otherwise 0."""
+    def _set_status(self, service: str, state: State, detail: str = "", *, has_failed: bool = False) -> None:
+        """Record a service's new state, and count a restart if the service has just failed."""
         now = self._clock()
+        new_restarts = 1 if has_failed else 0
         with self._lock:
             previous = self._services.get(service) or ServiceStatus(state)
 
@@ -147,16 +148,16 @@ class Health:
             # Waiting for somebody else's outage does not count towards being stuck.
             if state == "waiting":
                 troubled_since = 0.0
-            elif restarts and not troubled_since:
+            elif has_failed and not troubled_since:
                 troubled_since = now
 
             self._services[service] = ServiceStatus(
                 state,
                 detail,
                 since=now,
-                restarts=previous.restarts + restarts,
+                restarts=previous.restarts + new_restarts,
                 troubled_since=troubled_since,
-                streak=min(streak + restarts, LONGEST_STREAK),
+                streak=min(streak + new_restarts, LONGEST_STREAK),
             )
 
     def healthz(self) -> tuple[bool, dict[str, object]]:
@@ -165,7 +166,7 @@ class Health:
         A service that keeps restarting makes it unhealthy.
         """
         now = self._clock()
-        services, _ = self._with_included()
+        services, _ = self._services_with_children()
         if any(service.is_stuck(now) for service in services.values()):
             return False, self._page_body("restarting", services)
         return True, self._page_body("ok", services)
@@ -180,7 +181,7 @@ class Health:
 
     def state(self) -> tuple[dict[str, ServiceStatus], dict[str, str]]:
         """Return the services, and the reasons why the worker is not ready."""
-        services, reasons = self._with_included()
+        services, reasons = self._services_with_children()
         with self._lock:
             probes = dict(self._probes)
 
@@ -194,13 +195,13 @@ class Health:
             reasons["worker"] = "no part has started"
         return services, reasons
 
-    def _with_included(self) -> tuple[dict[str, ServiceStatus], dict[str, str]]:
+    def _services_with_children(self) -> tuple[dict[str, ServiceStatus], dict[str, str]]:
         """Return the services of all processes, and the reasons why child processes are not ready."""
         with self._lock:
             services = dict(self._services)
-            included = dict(self._included)
+            child_state_readers = dict(self._child_state_readers)
             reasons = dict[str, str]()
-        for process, read_state in included.items():
+        for process, read_state in child_state_readers.items():
             child_services, child_reasons = read_state()
             services |= {f"{process}/{name}": service for name, service in child_services.items()}
             reasons |= {f"{process}/{name}": reason for name, reason in child_reasons.items()}

@@ -34,7 +34,7 @@ MAX_FILES = 500
 """Maximum number of files in a folder. Each is kept open."""
 _POLL_MS = 1_000
 """Interval at which the files are checked without a notification, because a change may precede the watch."""
-_ANY_KEY = "?"
+_PLACEHOLDER_KEY = "?"
 _REMEMBERED_IDS = 100_000
 
 
@@ -54,16 +54,22 @@ class Files:
     """A feed that follows JSON-lines or CSV files, and publishes their rows as tweets or news under the feed's keys."""
 
     def __init__(self, name: str, settings: FilesFeed) -> None:
+        """Prepare to follow the file or folder in `settings`; nothing is opened yet.
+
+        A text's subjects come from the keywords in `keys`, from the one fixed `key`, or else from a column of the file.
+        """
         self._name = name
         self._settings = settings
         self._path = Path(settings.path)
-        single_key: dict[str, tuple[str, ...]] = {settings.key: ()} if settings.key else {}
-        self._publisher = TextPublisher(EVENT_TYPES[settings.publish], settings.keys or single_key)
+        key_without_keywords: dict[str, tuple[str, ...]] = {settings.key: ()} if settings.key else {}
+        self._publisher = TextPublisher(EVENT_TYPES[settings.publish], settings.keys or key_without_keywords)
         self.streams = self._publisher.streams
         """Empty if a column of the file contains the keys."""
+
+        # The importer needs a key for each row. With keywords it gets a placeholder, as the publisher finds the keys.
         self._import_settings = ImportSettings(
             kind=settings.publish,
-            key=_ANY_KEY if settings.keys else settings.key,
+            key=_PLACEHOLDER_KEY if settings.keys else settings.key,
             source=settings.source,
             mapping=settings.map,
             tz=settings.tz,

@@ -140,7 +140,9 @@ class WindowProcessor:
     @property
     def needs_end_offsets(self) -> bool:
         """Whether a time window is over, but its results must wait for a call of `set_end_offsets`."""
-        return self._windows.next_over_at <= self.newest_observed_at and not self._lagging_partitions()
+        is_window_over = self._windows.next_over_at <= self.newest_observed_at
+        # While a partition has not been read up to the ends that are known, newer ends would not help.
+        return is_window_over and not self._lagging_partitions()
 
     def set_end_offsets(
         self, earlier_end_offsets: Mapping[PartitionId, int], end_offsets: Mapping[PartitionId, int]
@@ -222,5 +224,8 @@ class WindowProcessor:
 
     def _emit_complete_windows(self) -> Iterator[Event]:
         """Yield the results of the windows that are over, and of which no partition can still have a record."""
+        # All records up to `_all_written_until` lie before the known end offsets. A partition that has not been read
+        # to its end is complete only up to the time of its last record.
         lagging_times = [self._observed_at_by_partition.get(partition, 0) for partition in self._lagging_partitions()]
-        return self._windows.emit(min([self._all_written_until, *lagging_times]))
+        all_read_until = min([self._all_written_until, *lagging_times])
+        return self._windows.emit(all_read_until)

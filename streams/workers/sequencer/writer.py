@@ -201,10 +201,12 @@ class Journal(JournalNumbering):
     def rewind_replaced_commands(self, books: Collection[str], journaled_identities: Iterable[str], now: int) -> bool:
         """Move the read offset of `control` back to unread commands if the topic has lost records; return if it moved.
 
-        The old commands of a restored topic are never read again. Raises KafkaError or KafkaException.
+        After a loss, as by a restore, new commands get offsets that were already read. The topic then either ends
+        before the saved offset, or has grown past it again. The old commands of a restored topic are never read again.
+        Raises KafkaError or KafkaException.
         """
-        saved_offset = self.offsets.get(CONTROL, {}).get("0")
-        if not (saved_offset and self.last_times):
+        saved_offset = self.offsets.get(CONTROL, {}).get("0")  # `control` has one partition
+        if not (saved_offset and self.last_times):  # no command has been read, or no book has a journal record
             return False
         _, end_offset = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): saved_offset})[CONTROL, 0]
         has_shrunk = end_offset < saved_offset

@@ -346,13 +346,11 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     is_catching_up = desk.now < desk.breakers.catching_up_until
     if desk.book.has_portfolio or desk.has_voters or is_catching_up:
         return False
-    is_partial_exit = instrument.goal.side == sign(instrument.position.quantity)
-    if is_partial_exit:
-        return False
 
-    # A strategy's full exit needs only this instrument's bar and the answer to it. Entries wait for all bars, because
-    # they are sized by the whole book's equity.
-    if breakers.is_answer_awaited(desk, instrument):
+    # Only a strategy's exit from the whole position may go ahead. It needs no sizing, so it waits only for this
+    # instrument's bar and the answer to it, and not for the other bars, which the book's equity depends on.
+    is_full_exit = instrument.goal.side != sign(instrument.position.quantity)
+    if not is_full_exit or breakers.is_answer_awaited(desk, instrument):
         return False
     return not ingestion.are_bars_due(desk, [instrument.primary.name])
 

@@ -221,7 +221,9 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
     is_ended_by_venue = not entry.is_canceling
 
     # The account's limit or balance leaves no room for the rest, so the leg counts as complete with the open position.
-    is_cut_short = reason in CUT_SHORT and (leg.is_approved or not entry.has_filled)
+    # The exception is a leg that has lost its approval since its order began to fill: it is about to be sized again.
+    awaits_new_size = entry.has_filled and not leg.is_approved
+    is_cut_short = reason in CUT_SHORT and not awaits_new_size
     if is_cut_short and trade and position:
         fix_entry_quantity(instrument, leg, min(leg.quantity, position))
         trade.size = leg.size if is_market_leg else max(trade.size, leg.size)

@@ -142,16 +142,18 @@ def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTar
     # A change of side is logged, and later events name that as their cause. A target that was stopped out wants flat.
     previous_side = previous.side if previous and not previous.is_locked_out else 0
     is_new_side = previous is None or received.side != previous_side
-    if received.unit == "fraction" and is_new_side:
+    is_portfolio_weight = received.unit != "fraction"  # its changes of side are not logged
+    if is_new_side and not is_portfolio_weight:
         name = instrument.primary.name
         reason = received.target.reason
         wanted = desk.emit(PositionWanted, name, received.cause, instrument=name, position=size, reason=reason)
         received.cause = wanted.id
 
     # If the strategy is not in control, the next decision checks whether this target gives control back to it.
-    if instrument.goal.source == "strategy" and not (
-        instrument.signal.vote and vote_overrules(desk.book, instrument, desk.now)
-    ):
+    is_strategy_in_control = instrument.goal.source == "strategy"
+    if is_strategy_in_control and instrument.signal.vote:
+        is_strategy_in_control = not vote_overrules(desk.book, instrument, desk.now)
+    if is_strategy_in_control:
         make_goal(desk, instrument, received, equity)
     else:
         agenda.mark_dirty(desk, instrument)

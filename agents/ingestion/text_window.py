@@ -234,6 +234,7 @@ def count_and_mean_sentiment(desk: Desk, instrument: str) -> tuple[int, float]:
         if age_ns > window_ns:
             continue
 
+        # A text's weight was stored when it was vetted. It no longer counts if the settings have since lost theirs.
         weight = source_weight if settings.source_weights else 1.0
         if half_life_ns > 0:
             # Like exponential decay, this is 1/2 at the half-life. Unlike `exp`, it is the same on every machine.

@@ -226,7 +226,7 @@ def adjust_for_split(orders: Orders, split: CorporateActionApplied) -> None:
 
     for order in (*orders.working.values(), *orders.protective.values()):
         params = order.params
-        order.market_price = order.market_price * split.factor
+        order.price_when_sent = order.price_when_sent * split.factor
         order.open_quantity = new_lots(order.open_quantity, split, opens=params.role == "entry")
         order.level = split_level(order.level, split)
         order.params = replace(

@@ -26,7 +26,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
         seq=desk.seq,
         placed_at=desk.now,
         expires_at=approval.expires_at,
-        market_price=float(entry.execution_style_limit or instrument.market.price),
+        price_when_sent=float(entry.execution_style_limit or instrument.market.price),
         is_post_only=request.post_only,
         awaits_auction_until=request.place_from if request.auction else 0,
     )
@@ -124,7 +124,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         open_quantity=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
-        market_price=instrument.market.price,
+        price_when_sent=instrument.market.price,
         awaits_auction_until=place_from if auction else 0,
     )
 

@@ -58,7 +58,10 @@ def on_adjustment(instrument: InstrumentState) -> None:
 
 
 def on_kill(instrument: InstrumentState) -> None:
-    """Reset the count of stalled closing orders at a kill, because each stall doubles the time that the next gets."""
+    """Give the closing orders of a kill the shortest timeout, by forgetting the earlier ones that have stalled.
+
+    A closing order that stops filling is canceled after a timeout, which doubles with each such stall.
+    """
     instrument.orders.stall_count = 0
 
 

@@ -47,8 +47,8 @@ class Order(Struct, gc=False):
     is_canceling: bool = False
     has_filled: bool = False
     """Whether any of the order has filled."""
-    market_price: float = 0.0
-    """For an entry or an exit: the last price when it was sent."""
+    price_when_sent: float = field(default=0.0, name="market_price")
+    """For an entry or an exit: the last price then, or the limit that `execution.style` gave an entry at the market."""
     is_post_only: bool = False
     awaits_auction_until: int = field(default=0, name="held_until")
     """For an order in an auction: when the executor sends it to the venue. It is 0 for any other order."""
@@ -67,12 +67,12 @@ class Order(Struct, gc=False):
         return self.has_stalled or not self.is_canceling
 
     def expected_price(self) -> float:
-        """Return the price at which the order should fill: its trigger, or its limit, or the last price when sent.
+        """Return the price at which the order should fill: its trigger, or its limit, or the price when it was sent.
 
         Return 0 for a stop or a take-profit that is still only a distance from a future fill.
         """
         order_price = self.level.price if self.level else self.params.trigger or self.params.limit
-        return float(order_price) if order_price else self.market_price
+        return float(order_price) if order_price else self.price_when_sent
 
 
 class Lot(Struct, gc=False):

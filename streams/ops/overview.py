@@ -90,7 +90,7 @@ class Overview:
         self._sequencer_refused_ids: set[str] = set()
         """The ids of the commands that the sequencer has refused. All views share it: a dead letter names no book."""
         self._last_seqs: dict[tuple[str, str], int] = {}
-        """By book and series of `_SERIES_OF`, the journal record of the newest event that was applied."""
+        """By book and section of its view, the journal record of the newest event that was applied."""
         self._applied_orders: set[_BookAndId] = set()
         self._applied_corporate_actions: set[_BookAndId] = set()
         self._decided_texts: set[_BookAndId] = set()
@@ -120,12 +120,13 @@ class Overview:
         if handler is None or not BOOK_NAME.fullmatch(book):
             return
 
-        # A restarted desk sends its last events again, and they must not replace newer ones.
-        series = _SERIES_OF.get(type(event))
-        if series is not None:
-            if event.seq < self._last_seqs.get((book, series), 0):
+        # Some events overwrite a section of the view, such as the equity or the positions. A restarted desk sends its
+        # last events again, and they must not overwrite newer ones.
+        section = _SECTION_OVERWRITTEN_BY.get(type(event))
+        if section is not None:
+            if event.seq < self._last_seqs.get((book, section), 0):
                 return
-            self._last_seqs[book, series] = event.seq
+            self._last_seqs[book, section] = event.seq
 
         handler(self, self._get_or_add_view(book), event)
 
@@ -304,14 +305,14 @@ _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     **dict.fromkeys(PROJECTED - {TradeConfirmed}, Overview.project),
     **handlers_of(Overview),
 }
-_SERIES_OF: dict[type[Event], str] = {
+_SECTION_OVERWRITTEN_BY: dict[type[Event], str] = {
     JournalProcessed: "progress",
     EquityMarked: "equity",
     PositionChanged: "positions",
     BreakerTripped: "breakers",
     BreakerReset: "breakers",
 }
-"""The series of events in which only the newest one counts. Older ones that arrive again are skipped."""
+"""The section of a book's view that each of these events overwrites. Older events that arrive again are skipped."""
 HANDLED_TYPES = frozenset(kind.__name__ for kind in _HANDLERS) | {RecordRefused.__name__}
 
 

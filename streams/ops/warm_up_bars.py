@@ -31,10 +31,12 @@ def histories(
     builder = builder_type(book)
     bar_ns = book.features.bar_s * NS_PER_S
 
-    # The strategy cannot decide with fewer bars than `builder.needed`. `builder.wanted` is more, so averages settle.
+    # Tickers may have changed. `named_at` says that the book uses those of today.
     earliest_time, _ = ALWAYS
     files = find_files(archive, earliest_time, now)
     first_at, last_at = Archive(archive, files, book, earliest_time, now, named_at=now).span
+
+    # The strategy cannot decide with fewer bars than `builder.needed`. `builder.wanted` is more, so averages settle.
     if now - last_at > _max_gap_ns(book, builder.needed):
         raise ArchiveError(
             f"{archive}: ends at {formats.moment(last_at)} UTC, too long ago for averages of {builder.needed:,} bars;"
@@ -44,7 +46,8 @@ def histories(
     # Markets close and data has gaps, so the period is doubled until it has enough bars or covers the whole archive.
     lookback_ns = builder.wanted * bar_ns
     while True:
-        source = open_archive(archive, book, max(1, last_at - lookback_ns), now, named_at=now)
+        read_from = max(1, last_at - lookback_ns)  # not 0, which would mean that no start is given
+        source = open_archive(archive, book, read_from, now, named_at=now)
         tables = bar_tables(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
         if lookback_ns >= last_at - first_at or all(len(bars) >= builder.wanted for bars in tables):
             break

@@ -166,7 +166,10 @@ class FeedRunnerSink:
         self._on_alert(FeedAlert(key, severity, text, is_about_hold))
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:
-        """Return what the books know of a price at the time `at` that looks like a split; None to ask again soon."""
+        """Return whether a broker's share count rules out a split of the instrument `key`; None to ask again soon.
+
+        The feed asks this when the price at the time `at` has jumped as it would after a split.
+        """
         return self._check_split(key, at)
 
 

@@ -159,9 +159,13 @@ class WindowHandler(Handler):
                 continue
             for message in read_backwards(self._kafka, topic, number, MAX_RESULT_BLOCKS):
                 result = read_trusted(message, Event)
+                if not result:
+                    continue
+
                 # Feeds write bars to the same topic. Only this role dates a result exactly `LATENESS_NS` after its end.
-                is_from_this_role = result and result.observed_at == result.occurred_at + LATENESS_NS
-                if result and is_from_this_role and result.observed_at <= self._clock.latest():
+                is_from_this_role = result.observed_at == result.occurred_at + LATENESS_NS
+                # A result dated in the future is passed over, or all intervals until then would count as published.
+                if is_from_this_role and result.observed_at <= self._clock.latest():
                     yield result.occurred_at
                     break
 

@@ -34,9 +34,9 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
     is_books_partition = partition == partition_of(book.name)
     is_on_paper = not book.accounts
     if topic == FILLS:
-        has_own_executor = any(account.kind == "own" for account in book.accounts.values())
-        may_have_other_sender = is_on_paper or has_own_executor  # other than Quorum's venue executor
-        return is_books_partition or may_have_other_sender
+        # The user's own executor is such a sender. A book without accounts may have one without declaring it.
+        declares_own_executor = any(account.kind == "own" for account in book.accounts.values())
+        return is_books_partition or declares_own_executor or is_on_paper
     if topic == PAPER_FILLS:
         return is_books_partition and is_on_paper
     if topic == EXTERNAL_TARGETS:
@@ -47,7 +47,8 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
 def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
     """Build the alert that records of an input topic were deleted before the book's sequencer had read them.
 
-    It is dated `now`, in ns. A `deletion_halt` causes an alert too, but that one is dated before the outage.
+    It is dated `now`, in ns. If the book is also halted, the desk raises a second alert. That one has the time of the
+    book's last journal record, which may be long ago.
     """
     severity = "critical" if topic in _REMEDIES else "warning"
     text = f"{_problem(topic)}. {_advice(topic)}"

@@ -524,10 +524,7 @@ class Sequencer(WorkerService):
         accepted = self._intake.accept(raw, now, latest_plausible)
         if isinstance(accepted, RecordRefused):
             self._queue_dead_letter(raw, accepted, max(now, latest_plausible))
-            # A refused fill halts the books that it may belong to, because money may have moved.
-            halts = halts_after(accepted, list(self._books.values()), self._all_book_names, self._journal.last_times)
-            for halt in halts:
-                self._journal.append(halt, halt.book, now, journaled)
+            self._halt_if_fill_was_refused(accepted, now, journaled)
             return
         event, books = accepted
 
@@ -547,7 +544,7 @@ class Sequencer(WorkerService):
         # The executor recovers from its book's partition of `fills`, and must notice if its newest record is lost.
         is_in_books_partition = raw.topic == FILLS and raw.partition == self._partition
         if is_in_books_partition and is_from_executor(event, self._books.get(event.book)):
-            self._journal.advance_landmarks(book, event.id, raw.offset)
+            self._journal.remember_executor_record(book, event.id, raw.offset)
 
         if type(event) is BookResumed:
             self._halt_again_if_resumed_early(event, book, journaled)
@@ -556,6 +553,11 @@ class Sequencer(WorkerService):
         if raw.topic == CONTROL and raw.partition != 0:
             halt = _misplaced_command_halt(event, book, raw.partition)
             journaled.append(self._journal.next_record(halt, book))
+
+    def _halt_if_fill_was_refused(self, letter: RecordRefused, now: int, journaled: list[Event]) -> None:
+        """Append a halt to `journaled` for each book whose fill this dead letter may contain: money may have moved."""
+        for halt in halts_after(letter, list(self._books.values()), self._all_book_names, self._journal.last_times):
+            self._journal.append(halt, halt.book, now, journaled)
 
     def _queue_dead_letter(self, raw: RawRecord, letter: RecordRefused, latest_plausible: int) -> None:
         """Queue a refused input's dead letter and any alert about it, unless that is another sequencer's task.
@@ -573,8 +575,9 @@ class Sequencer(WorkerService):
             if not is_known_or_assigned:
                 return
 
-        # One sequencer refuses for all. But it does not read the others' commands and prices, and by its clock a
-        # record may not be from the future.
+        # Several sequencers may refuse the same record, so normally one of them writes the dead letters for all. There
+        # are two exceptions. Commands and prices are left to the sequencers of the books that they concern. And clocks
+        # differ, so this sequencer may be the only one to find that a record is from the future.
         is_from_the_future = is_in_the_future(raw.topic, head.observed_at, latest_plausible)
         is_command_or_price = raw.topic == CONTROL or head.is_market_data_on(raw.topic)
         if self._refuses_for_all or is_command_or_price or is_from_the_future:

@@ -244,7 +244,7 @@ class Journal(JournalNumbering):
                     return
                 yield message.offset() or 0, command
 
-    def advance_landmarks(self, book: str, event_id: str, offset: int) -> None:
+    def remember_executor_record(self, book: str, event_id: str, offset: int) -> None:
         """Remember the id of a book's newest record on `fills`, which was read at `offset`.
 
         The checkpoint keeps a few such ids, the *landmarks*. If `fills` later lacks one, it has lost records.

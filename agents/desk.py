@@ -335,7 +335,7 @@ class Desk:
     # Queries
 
     @property
-    def is_punctual(self) -> bool:
+    def is_punctual_backtest(self) -> bool:
         """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
         return not (self.is_live or self.has_late_bars)
 
@@ -351,7 +351,7 @@ class Desk:
     def needs_regular_decisions(self) -> bool:
         """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
         has_risk_file = self.book.risk.code is not None
-        if self.has_voters or has_risk_file or not self.is_punctual:
+        if self.has_voters or has_risk_file or not self.is_punctual_backtest:
             return True
         # Any other book does only while an instrument's decision, or the check of a price in a text, is pending.
         return bool(self.postponed or self.texts.unchecked_price_claims)

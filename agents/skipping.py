@@ -208,7 +208,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
 def are_regular_bars(desk: Desk, frame: Frame) -> bool:
     """Return whether all rows are bars of the book's length that arrive exactly at their end, as in most backtests."""
     # A book that rolls futures must compare the prices of two contracts at each bar.
-    if not desk.is_punctual or desk.predecessors:
+    if not desk.is_punctual_backtest or desk.predecessors:
         return False
     has_books_length = (frame.kind == BAR) & (frame.values[:, _INTERVAL] == desk.bar_s * NS_PER_S)
     is_on_time = frame.observed_at == frame.occurred_at

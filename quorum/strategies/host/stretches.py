@@ -39,7 +39,7 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
     width = len(indexes)
     hi = min(int(frame.observed_at.searchsorted(until)), len(frame) - 1)  # its last moment may go on in the next frame
     count = min(hi - lo, max(MAX_BULK_ROWS, 32 * width)) // width
-    if not _pays_off(count, width) or len(set(indexes)) < width or not desk.is_punctual or desk.predecessors:
+    if not _pays_off(count, width) or len(set(indexes)) < width or not desk.is_punctual_backtest or desk.predecessors:
         return None
 
     # The table begins with the last moment, so that each can be compared with the one before.

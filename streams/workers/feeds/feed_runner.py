@@ -166,7 +166,7 @@ class FeedRunnerSink:
         self._on_alert(FeedAlert(key, severity, text, is_about_hold))
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:
-        """Return whether a broker's share count rules out a split of the instrument `key`; None to ask again soon.
+        """Return what a broker's share count or an operator says about a split of `key`; None to ask again soon.
 
         The feed asks this when the price at the time `at` has jumped as it would after a split.
         """

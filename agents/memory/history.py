@@ -9,9 +9,10 @@ from math import fsum, sqrt
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from quorum.agents.memory.nearest import nearest
 from quorum.agents.state.memory import DIMENSIONS, TRADE_ROW, StoredTrades
+from quorum.market.frame import Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.events.trades import Direction, Neighbour, Situation, TradeClosed
@@ -163,3 +164,21 @@ def weighted_win_rate(similar_trades: Sequence[Neighbour], min_trades: int) -> f
     winners_weight = fsum(trade.weight for trade in similar_trades if trade.return_pct > 0.0)
     total_weight = fsum(trade.weight for trade in similar_trades)
     return round(winners_weight / total_weight, 4)
+
+
+def nearest(
+    columns: NDArray[np.int8], start: int, end: int, query: NDArray[np.int8], max_count: int, max_squared_distance: int
+) -> Ints:
+    """Find the vectors nearest to `query` among `columns[:, start:end]`, where each column is one vector.
+
+    Return rows of (column index, squared distance), nearest first. In a tie, the later column comes first. Distances
+    are integers, so every machine finds the same ones. All vectors are read: decision 17 says why there is no index.
+    """
+    differences = columns[:, start:end].astype(np.int32) - query[:, None]
+    squared_distances = (differences * differences).sum(axis=0)
+
+    # The indices are reversed, so that the stable sort puts the later of two equal ones first.
+    in_range = np.flatnonzero(squared_distances <= max_squared_distance)[::-1]
+    by_distance = squared_distances[in_range].argsort(kind="stable")
+    closest = in_range[by_distance[:max_count]]
+    return np.column_stack((start + closest, squared_distances[closest]))

@@ -96,10 +96,12 @@ class Process:
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan) -> None:
         """Add the feeds of the books, which also warm them up."""
-        from quorum.streams.workers.feeds.book_feeds import PART, BookFeeds
+        from quorum.streams.workers.feeds.book_feeds import SERVICE_NAME, BookFeeds
 
         names = {book.name for book in books}
-        self.services[PART] = lambda: BookFeeds(self.event_log, self.registry, names, plan, self.health, getuser())
+        self.services[SERVICE_NAME] = lambda: BookFeeds(
+            self.event_log, self.registry, names, plan, self.health, getuser()
+        )
 
 
 def model_api_keys(books: Sequence[Book]) -> list[str]:

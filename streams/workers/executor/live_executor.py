@@ -49,7 +49,7 @@ from quorum.streams.workers.executor.driver import IDLE_S, Driver, ExecutorLog, 
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import POLL_S, Registry
 
-PART = "venue"
+SERVICE_NAME = "venue"
 REPORT_S = 5.0
 WIND_DOWN_NS = 8 * NS_PER_S
 """Time in ns that a shutdown may spend canceling entries and placing missing stops.
@@ -94,9 +94,9 @@ def outage_during(check: Callable[[], None]) -> str:
 def await_venue(check: Callable[[], None], health: Health, stopping: threading.Event) -> bool:
     """Repeat a check until the venue answers. Return False if `stopping` was set first. Raises VenueError."""
     while reason := outage_during(check):
-        if stopping.wait(health.waiting(PART, reason)):
+        if stopping.wait(health.waiting(SERVICE_NAME, reason)):
             return False
-    health.gone(PART)
+    health.gone(SERVICE_NAME)
     return True
 
 
@@ -215,7 +215,7 @@ class Executing(WorkerService):
         self._silent_s = 0
         self._instrument_checks: dict[str, tuple[Market, str, int]] = {}
         """By instrument: the rules that were last checked, what ruled out entries, and when."""
-        health.starting(PART)
+        health.starting(SERVICE_NAME)
         health.probe("account", self._why_not_ready)
         health.probe("clock", clock.reason)
         READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
@@ -248,7 +248,7 @@ class Executing(WorkerService):
             retried_errors = (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(
-                explain, self._health, PART, work, stopping, only=retried_errors, on_failure=self._on_failure
+                explain, self._health, SERVICE_NAME, work, stopping, only=retried_errors, on_failure=self._on_failure
             )
 
             wind_down_thread.stop("wind-down")  # sets `stopping`
@@ -296,7 +296,7 @@ class Executing(WorkerService):
         # Repeated failures make the liveness probe end the process, and a new one could place no stop until the log is
         # back. Removing this service from the health report resets its count of failures.
         if self._standby.is_needed:
-            self._health.gone(PART)
+            self._health.gone(SERVICE_NAME)
 
     def turns(self) -> Turns:
         """Fence off earlier executors, rebuild the state from the log, and execute until the book is retired."""
@@ -308,7 +308,7 @@ class Executing(WorkerService):
         driver = Driver(
             book, self._book.accounts[self._venue_name], self._venue, fenced_log, self._clock, self._standby
         )
-        self._health.running(PART)
+        self._health.running(SERVICE_NAME)
 
         with closing(fenced_log.new_orders()) as orders, closing(self._halts()) as halts:
             self._apply_running_settings(driver)
@@ -408,7 +408,9 @@ class Executing(WorkerService):
                 "has_difference": problem == _difference_of(driver),
                 "only_bans_entries": not _problem_of(driver),
             }
-        fenced_log.report(derived_event(ExecutorReported, self._process_id, PART, now, book=book, at=now, **fields))
+        fenced_log.report(
+            derived_event(ExecutorReported, self._process_id, SERVICE_NAME, now, book=book, at=now, **fields)
+        )
 
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")

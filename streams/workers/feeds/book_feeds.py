@@ -35,7 +35,7 @@ from quorum.streams.workers.feeds.feed_runner import FeedAlert, FeedRunner, newe
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence
 from quorum.streams.workers.sequencer.registry import Registry
 
-PART = "feeds"
+SERVICE_NAME = "feeds"
 POLL_S = 0.1
 log = getLogger("quorum.feed")
 
@@ -93,7 +93,7 @@ def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[Ale
         texts = [alert.text for alert in book_alerts if alert.severity == severity and not alert.is_about_hold]
         if texts:
             text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
-            yield event(f"{PART}/{severity}", severity=severity, text=text)
+            yield event(f"{SERVICE_NAME}/{severity}", severity=severity, text=text)
 
     # An alert that a feed holds an instrument's prices back, or lets them flow again, gets a separate event. Its key
     # and kind tell `quorum status` which instrument it concerns.
@@ -169,7 +169,7 @@ class BookFeeds(WorkerService):
                     feeds = self._plan.feeds(books) if books else {}
                 except FeedError as error:  # the old feeds go on, because open positions need their prices
                     log.error("feeds cannot start", extra={"error": str(error)})  # noqa: TRY400 - one sentence
-                    yield self._health.restarting(PART, str(error))
+                    yield self._health.restarting(SERVICE_NAME, str(error))
                     continue
 
                 # History comes first, so that each feed can continue where it ends.
@@ -202,8 +202,8 @@ class BookFeeds(WorkerService):
     def _report_health(self) -> float:
         """Report whether a book waits for its history, and return the seconds until that is requested again."""
         if longest_outage := max(self._outages.values(), key=lambda outage: outage.retry_after_s, default=None):
-            return self._health.waiting(PART, str(longest_outage), asked_s=longest_outage.retry_after_s)
-        self._health.running(PART)
+            return self._health.waiting(SERVICE_NAME, str(longest_outage), asked_s=longest_outage.retry_after_s)
+        self._health.running(SERVICE_NAME)
         return 0.0
 
     def _feeds_to_run(

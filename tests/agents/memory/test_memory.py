@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.memory.nearest import nearest
+from quorum.agents.memory.history import nearest
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
 from quorum.agents.settings import with_new_settings
 from quorum.agents.state.memory import DIMENSIONS

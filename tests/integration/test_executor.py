@@ -106,7 +106,7 @@ def _neighbours(name: str) -> list[str]:
 def test_a_second_executor_fences_the_first(kafka: Kafka, history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     partition = partition_of(history.book.name)
     old = PaperExecutor(kafka, partition, [history.book])
-    monkeypatch.setattr(old, "_release", lambda: None)
+    monkeypatch.setattr(old, "_publish_due_answers", lambda: None)
     publish(kafka, history, Random(3))
     with running(old) as ended:
         wait_for(lambda: old.books["test"].seq == history.journal[-1].seq)
@@ -199,7 +199,7 @@ def test_a_late_snapshot_of_a_replaced_executor_repeats_no_fills(
 ) -> None:
     partition = partition_of(history.book.name)
     late = PaperExecutor(kafka, partition, [history.book])
-    monkeypatch.setattr(late, "_release", lambda: None)
+    monkeypatch.setattr(late, "_publish_due_answers", lambda: None)
     publish(kafka, history, Random(6))
     with running(late) as ended_late:
         wait_for(lambda: late.books["test"].seq == history.journal[-1].seq)

@@ -101,7 +101,7 @@ def apply_when_ready(state: ExecutorState, instrument: TradedInstrument) -> None
             is_ready = bid is not None and (has_bid_moved or _is_post_split_price(bid, action))
 
     # There is nothing to wait for if the venue has delisted the instrument, or the book has no position and no orders.
-    is_in_use = instrument.is_listed and (instrument.position != ZERO or instrument.orders)
+    is_in_use = instrument.is_listed_at_venue and (instrument.position != ZERO or instrument.orders)
     if is_ready or not is_in_use:
         _apply_action(state, instrument, pending)
 
@@ -122,7 +122,7 @@ def _apply_action(state: ExecutorState, instrument: TradedInstrument, pending: P
 
     # What the venue has said so far is out of date, so a new reconciliation starts at once.
     instrument.first_bid_after_split = None
-    instrument.is_closable_confirmed = False
+    instrument.is_closable_quantity_known = False
     state.reconcile_reads = []
     state.next_reconcile_at = 0
     instrument.mark_position_stale()

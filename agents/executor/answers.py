@@ -88,7 +88,9 @@ def _on_unreadable(state: ExecutorState, command: Command, failure: VenueFailure
             instrument = state.instruments[params.instrument]
             placement = instrument.working_placements[params.id]
             is_moved_stop = bool(placement.order.request.replaces) and not placement.order.is_accepted
-            placement.seems_rejected = instrument.may_repeat_stop and not (placement.is_resent or is_moved_stop)
+            placement.seems_rejected = instrument.is_duplicate_stop_harmless and not (
+                placement.is_resent or is_moved_stop
+            )
 
 
 def _apply_result(state: ExecutorState, answer: VenueAnswer) -> None:  # noqa: C901 # one case per command

@@ -100,7 +100,7 @@ def _add_order(state: ExecutorState, instrument: TradedInstrument | None, reques
 
     if instrument:
         instrument.orders[request.id] = order
-        instrument.require_share_count()
+        instrument.schedule_split_check()
         order.cancel_reason = instrument.early_cancel_reasons.pop(request.id, "")
         if role == "exit" or (role == "entry" and instrument.market.kind != "spot"):
             instrument.mark_position_stale()  # the account's owner may have traded
@@ -121,7 +121,7 @@ def apply_event(state: ExecutorState, event: Event) -> None:
         state.stray_orders.pop(getattr(event, "order", ""), None)
         return
 
-    reset_daily_limits(state, event.observed_at)
+    reset_limits_if_new_day(state, event.observed_at)
     if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
         state.buying_power_read_at = 0  # the broker's figure is out of date
 
@@ -155,7 +155,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
             instrument.owner_holding += event.quantity
             if event.reason == "trade":  # the owner has traded, so the expected balance no longer holds
                 state.expected_balance = None
-            booking.restate_after_action(instrument, event.cause)
+            booking.restate_after_corporate_action(instrument, event.cause)
         case FundingPaid():
             instrument.booked_at_by_event_id[event.id] = event.occurred_at
             instrument.funding_booked_until = max(instrument.funding_booked_until, event.occurred_at)
@@ -167,10 +167,10 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
 
     # Lost orders matter only until the position is flat.
     instrument.has_lost_orders &= instrument.position != ZERO
-    booking.record_funding_fraction(instrument, event.occurred_at)
+    booking.record_book_fraction_of_funding(instrument, event.occurred_at)
 
 
-def reset_daily_limits(state: ExecutorState, now: int) -> None:
+def reset_limits_if_new_day(state: ExecutorState, now: int) -> None:
     """Reset the day's count of entries and its PnL, if midnight UTC has passed."""
     if now // NS_PER_DAY > state.day:
         state.day = now // NS_PER_DAY
@@ -272,7 +272,7 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
     if placement is None:
         return
     if event.status in ("open", "ending", "missing"):
-        _record_delivery_outcome(instrument, placement, event)
+        _record_whether_send_arrived(instrument, placement, event)
 
     placement.status = event.status
     placement.changed_at = event.observed_at
@@ -304,7 +304,7 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
         del instrument.ended_placements[next(iter(instrument.ended_placements))]
 
 
-def _record_delivery_outcome(
+def _record_whether_send_arrived(
     instrument: TradedInstrument, placement: TrackedPlacement, event: PlacementChanged
 ) -> None:
     """Update how many of an order's placements in a row never arrived, now that the venue has or lacks this one."""
@@ -333,7 +333,9 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
         return  # no executor writes such a fill
     instrument.booked_at_by_event_id[fill.id] = fill.occurred_at
     instrument.last_price = fill.price
-    instrument.share_change_tolerance = ZERO  # the book has traded, so any unexplained change of shares may be a split
+    instrument.split_suspicion_threshold = (
+        ZERO  # the book has traded, so any unexplained change of shares may be a split
+    )
     _advance_trades_booked_until(instrument, client_id, fill.occurred_at)
 
     placement = instrument.find_placement(client_id)

@@ -47,13 +47,13 @@ def venue_orders_to_identify(state: ExecutorState, instrument: TradedInstrument)
             yield unbooked.trade.venue_order
 
 
-def coin_count_reads(instrument: TradedInstrument, now: int) -> Iterator[Command]:
+def reads_to_attribute_spot_sale(instrument: TradedInstrument, now: int) -> Iterator[Command]:
     """Yield the next venue query, for balances or trades, that is needed to attribute a sale made outside Quorum.
 
     The queries show whether the sale took the book's coins, or other coins that had just been deposited.
     """
     unbooked_trades = instrument.unbooked_trades.values()
-    if any(_needs_coin_count(instrument, unbooked, now) for unbooked in unbooked_trades):
+    if any(_spot_sale_awaits_holdings(instrument, unbooked, now) for unbooked in unbooked_trades):
         # The holdings must be read after the last new trade, and the trades once more after the holdings. The venue's
         # answers are numbered as they arrive, so a lower number is an earlier read.
         last_new_trade_answer = max(unbooked.answer_number for unbooked in unbooked_trades)
@@ -76,7 +76,7 @@ def _needs_client_id(state: ExecutorState, instrument: TradedInstrument, unbooke
     return (may_be_unlogged_stop or may_predate_start) and _is_worth_waiting_for(instrument, unbooked, state.now)
 
 
-def _needs_coin_count(instrument: TradedInstrument, unbooked: UnbookedTrade, now: int) -> bool:
+def _spot_sale_awaits_holdings(instrument: TradedInstrument, unbooked: UnbookedTrade, now: int) -> bool:
     """Return whether someone else's spot sale waits for fresh holdings, which show whether it took the book's coins."""
     if placement_of(instrument, unbooked.trade) is not None or not _may_sell_book_coins(instrument, unbooked.trade):
         return False
@@ -123,7 +123,7 @@ def is_origin_unclear(state: ExecutorState, instrument: TradedInstrument, unbook
     # It may come from a stop that was sent during an outage of the log, and that is still being searched for.
     if any(stop.request.side == unbooked.trade.side for stop in instrument.stops_to_search_for()):
         return True
-    return _needs_client_id(state, instrument, unbooked) or _needs_coin_count(instrument, unbooked, state.now)
+    return _needs_client_id(state, instrument, unbooked) or _spot_sale_awaits_holdings(instrument, unbooked, state.now)
 
 
 def _candidate_placements(instrument: TradedInstrument, trade: TradeReport) -> Iterator[TrackedPlacement]:

@@ -66,13 +66,13 @@ def book_adjustment(state: ExecutorState, instrument: TradedInstrument, event: P
         instrument.working_placements = {}
         instrument.ended_placements = {}
         instrument.shortfall = ZERO
-        instrument.share_change_tolerance = UNLIMITED
+        instrument.split_suspicion_threshold = UNLIMITED
 
     order = instrument.orders.get(event.order)
     book_position_change(state, instrument, event.quantity, event.price, order.lot_id if order else event.order)
 
 
-def restate_after_action(instrument: TradedInstrument, action_id: str) -> None:
+def restate_after_corporate_action(instrument: TradedInstrument, action_id: str) -> None:
     """Restate the position, its lots and its orders after a split or a delisting, if one with this id is pending."""
     if action_id not in instrument.pending_actions:
         return
@@ -87,7 +87,7 @@ def restate_after_action(instrument: TradedInstrument, action_id: str) -> None:
     instrument.shortfall = ZERO
 
     # Brokers differ in what they do with fractions of a share, so their next count may be off by one lot size.
-    instrument.share_change_tolerance = action.lot_size if instrument.position != ZERO else UNLIMITED
+    instrument.split_suspicion_threshold = action.lot_size if instrument.position != ZERO else UNLIMITED
     instrument.share_count_status = "due"
 
     # Each lot is converted to new shares and rounded up to the lot size, but their sum must not exceed the position.
@@ -107,15 +107,15 @@ def restate_after_action(instrument: TradedInstrument, action_id: str) -> None:
 def apply_agreement(state: ExecutorState, instrument: TradedInstrument, event: AccountReconciled) -> None:
     """Record that book and venue have agreed, and take the venue's figures as the new reference."""
     agreed_at = event.occurred_at
-    if instrument.first_agreed_at == 0:
-        instrument.first_agreed_at = agreed_at
-    instrument.last_agreed_at = agreed_at
+    if instrument.first_reconciled_at == 0:
+        instrument.first_reconciled_at = agreed_at
+    instrument.last_reconciled_at = agreed_at
     instrument.may_lack_trades = False
     instrument.trades_booked_until = max(instrument.trades_booked_until, agreed_at)
     instrument.funding_booked_until = max(instrument.funding_booked_until, agreed_at)
 
     # While the book has shares, a change of the holding without a trade may be a split. Otherwise it is the owner's.
-    instrument.share_change_tolerance = ZERO if instrument.position != ZERO else UNLIMITED
+    instrument.split_suspicion_threshold = ZERO if instrument.position != ZERO else UNLIMITED
 
     if event.balance is not None:
         state.expected_balance = event.balance - cost_of_perpetuals(state.instruments.values())
@@ -131,7 +131,7 @@ def cost_of_perpetuals(instruments: Iterable[TradedInstrument]) -> Decimal:
     return total(instrument.cost for instrument in instruments if instrument.market.kind == "perpetual")
 
 
-def record_funding_fraction(instrument: TradedInstrument, at: int) -> None:
+def record_book_fraction_of_funding(instrument: TradedInstrument, at: int) -> None:
     """Record the book's fraction of the account's perpetual position, if it has changed. Funding is divided by it."""
     if instrument.market.kind != "perpetual":
         return

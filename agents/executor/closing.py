@@ -72,7 +72,7 @@ def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> I
             yield VenueCall(Priority.CANCEL, placement)
 
     # Place those that are missing.
-    if instrument.is_safe_to_close:
+    if instrument.can_rely_on_position:
         yield from _immediate_close_calls(state, instrument, close)
         for protective in wanted_stops:
             if instrument.market.has_stops and protective.order.may_rest:
@@ -110,9 +110,10 @@ def _wanted_stops(
     awaits_lost_stop = any(
         must_cancel_for(instrument, closing_order, placement.order)
         for placement in instrument.working_placements.values()
-        if placement.is_possibly_lost_stop and not (instrument.is_capped_by_reduce_only or instrument.may_repeat_stop)
+        if placement.is_possibly_lost_stop
+        and not (instrument.can_rely_on_reduce_only or instrument.is_duplicate_stop_harmless)
     )
-    if is_stop_irreplaceable(instrument) or awaits_lost_stop or not instrument.is_safe_to_close:
+    if is_stop_irreplaceable(instrument) or awaits_lost_stop or not instrument.can_rely_on_position:
         return stops
 
     # A stop leaves for the closing order, or if it has triggered for less than the venue's minimum quantity.
@@ -135,8 +136,8 @@ def _may_stop_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted_st
             return True
         if wanted.order.request.replaces == stop.request.id and must_rest_before_acceptance(instrument, wanted):
             # The old stop stays if reduce-only lets both rest at once, or if the new one could not be placed now.
-            can_place_new = instrument.is_safe_to_close and not is_stop_irreplaceable(instrument)
-            if instrument.is_capped_by_reduce_only or not can_place_new:
+            can_place_new = instrument.can_rely_on_position and not is_stop_irreplaceable(instrument)
+            if instrument.can_rely_on_reduce_only or not can_place_new:
                 return True
     return False
 
@@ -146,7 +147,7 @@ def _amendment_for_move(
 ) -> Amendment | None:
     """Return the amendment that turns a resting stop into its replacement and saves a cancel; None if none fits."""
     # With reduce-only, the new stop is placed beside the old one instead.
-    if not instrument.is_safe_to_close or instrument.is_capped_by_reduce_only:
+    if not instrument.can_rely_on_position or instrument.can_rely_on_reduce_only:
         return None
 
     for order, quantity, trigger_price in wanted_stops:
@@ -214,7 +215,7 @@ def _resting_limit_calls(
         is_resting = placement.order.is_limit_exit and not placement.is_immediate
         if is_resting and (must_make_room or unreserved_quantity(instrument, placement.params.side) < needed_quantity):
             yield VenueCall(Priority.CANCEL, placement)
-    if must_make_room or close or not instrument.is_safe_to_close or instrument.market.status != "trading":
+    if must_make_room or close or not instrument.can_rely_on_position or instrument.market.status != "trading":
         return
 
     for order in watched_limit_exits(instrument, now):
@@ -308,7 +309,7 @@ def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, in_flight:
     if tries_in_flight > 0:
         working = instrument.working_placements.values()
         are_all_lost = all(placement.is_possibly_lost_close or placement.is_possibly_lost_stop for placement in working)
-        return tries_in_flight < MAX_LOST_CLOSES and are_all_lost and instrument.may_repeat_stop
+        return tries_in_flight < MAX_LOST_CLOSES and are_all_lost and instrument.is_duplicate_stop_harmless
 
     # The orders in flight are those of others. All must seem lost, and none may be one that the stop has to make room
     # for, since both could then trade.

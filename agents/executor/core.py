@@ -35,7 +35,7 @@ from quorum.agents.executor import (
     trades,
     unlogged,
 )
-from quorum.agents.executor.apply import apply_event, apply_request, reset_daily_limits
+from quorum.agents.executor.apply import apply_event, apply_request, reset_limits_if_new_day
 from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
 from quorum.agents.executor.constants import FAST_POLL_NS, READ_OVERLAP_NS, SEND_WITHIN_NS
 from quorum.agents.executor.instrument import TradedInstrument
@@ -156,7 +156,7 @@ def unsafe_to_leave(state: ExecutorState) -> list[str]:
     return [
         instrument_id
         for instrument_id, instrument in state.instruments.items()
-        if instrument.is_listed and (entries.entries_needing_stop(instrument) or lacks_stop(instrument))
+        if instrument.is_listed_at_venue and (entries.entries_needing_stop(instrument) or lacks_stop(instrument))
     ]
 
 
@@ -165,7 +165,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
     if state.started_at == 0:
         state.started_at = state.now
         state.markets_read_at = state.now
-    reset_daily_limits(state, state.now)
+    reset_limits_if_new_day(state, state.now)
 
     # A reconciliation is a round of reads, of which only the next one is a candidate.
     state.next_reconcile_at = min(state.next_reconcile_at, inventory.next_kill_check_at(state))
@@ -184,7 +184,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
         has_orders = instrument.orders or instrument.working_placements
         if (has_orders or instrument.pending_write_offs or instrument.pending_actions) and not state.is_read_only:
             calls += _manage_orders(state, instrument)
-        if instrument.is_listed:
+        if instrument.is_listed_at_venue:
             unlogged.advance_final_searches(instrument, state.now)
             calls += _read_calls(state, instrument)
     calls += entries.resting_entry_lookups(state.instruments.values())
@@ -195,7 +195,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
 
 def _manage_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterable[VenueCall]:
     """Update an instrument's orders, and return the calls that place, change or cancel them at the venue."""
-    if instrument.is_listed and unlogged.must_wait_for_search(state, instrument):
+    if instrument.is_listed_at_venue and unlogged.must_wait_for_search(state, instrument):
         return ()
     share_count.update_status(instrument, state.now)
     if state.log_outage_since != 0:  # the log cannot be written, so only protection matters
@@ -248,7 +248,7 @@ def _is_canceled_or_expired(order: RequestedOrder, now: int) -> bool:
 
 def _order_calls(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return the calls that place and cancel an instrument's orders at the venue."""
-    if instrument.first_agreed_at == 0 or not instrument.is_listed:  # book and venue must have agreed once
+    if instrument.first_reconciled_at == 0 or not instrument.is_listed_at_venue:  # book and venue must have agreed once
         return []
 
     # A split, a delisting, a write-off or a doubt about the number of shares suspends normal trading.
@@ -315,7 +315,7 @@ def _read_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
         yield VenueCall(Priority.CLARIFY, Find(placement.params))
     for venue_order_id in attribution.venue_orders_to_identify(state, instrument):
         yield VenueCall(Priority.CLARIFY, Identify(instrument_id, venue_order_id))
-    for read in attribution.coin_count_reads(instrument, state.now):
+    for read in attribution.reads_to_attribute_spot_sale(instrument, state.now):
         yield VenueCall(Priority.CLARIFY, read)
 
     # Open orders are polled more often while an order of the account's owner is in the way of the book's.
@@ -327,7 +327,7 @@ def _read_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
 
     # Trades are more urgent if the position is in doubt, or the venue has announced one.
     may_have_traded = instrument.is_position_stale or instrument.working_placements or instrument.position != ZERO
-    if instrument.first_agreed_at != 0 and instrument.next_trades_read_at <= state.now and may_have_traded:
+    if instrument.first_reconciled_at != 0 and instrument.next_trades_read_at <= state.now and may_have_traded:
         is_routine = instrument.is_up_to_date and not instrument.has_announced_trade
         read = ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS)
         yield VenueCall(Priority.POLL if is_routine else Priority.CLARIFY, read, instrument.next_trades_read_at)
@@ -389,7 +389,7 @@ def _is_repeatable_stop(instrument: TradedInstrument, planned: PlannedOrder) -> 
     working = instrument.working_placements.values()
     is_undisturbed = all(placement.order.lot_id == order.lot_id and placement.status != "sent" for placement in working)
     is_first_try = order.undelivered_tries == 0
-    return planned.order_type == "stop" and instrument.may_repeat_stop and is_undisturbed and is_first_try
+    return planned.order_type == "stop" and instrument.is_duplicate_stop_harmless and is_undisturbed and is_first_try
 
 
 def _issue_cancel(state: ExecutorState, placement: TrackedPlacement) -> Cancel:

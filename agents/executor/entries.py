@@ -64,7 +64,7 @@ def _update_entry_not_at_venue(state: ExecutorState, instrument: TradedInstrumen
         log.end_order(state, entry, OrderRejected, rejection)
     elif entry.request.is_stop_entry:
         log.accept_order(state, entry)
-        instrument.watch_level(entry, entry.request.trigger_price or ZERO, state.now)
+        instrument.update_level_reached_at(entry, entry.request.trigger_price or ZERO, state.now)
 
 
 def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> str:
@@ -167,7 +167,7 @@ def _next_entry_call(state: ExecutorState, instrument: TradedInstrument, entry: 
     with_position = {traded_id: traded for traded_id, traded in state.instruments.items() if traded.position != ZERO}
     max_quote_age_ns = 2 * max(POLL_NS, len(with_position) * FAST_POLL_NS)
     for traded_id, traded in with_position.items():
-        can_be_quoted = traded.is_listed and not state.keeps_failing(ReadQuote, traded_id)
+        can_be_quoted = traded.is_listed_at_venue and not state.keeps_failing(ReadQuote, traded_id)
         if can_be_quoted and state.now - traded.quoted_at > max_quote_age_ns:
             yield VenueCall(Priority.ENTER, ReadQuote(traded_id), due_at)
             return

@@ -145,7 +145,7 @@ def _plan_within_buying_power(
         return None
 
     if _is_blocked_by_stop(instrument, entry):
-        _lift_stops_or_end_add(state, instrument, entry, price)
+        _suspend_stops_or_cancel_add(state, instrument, entry, price)
         return None
     return _plan_ordinary_entry(instrument, entry, size, price, min(cash, affordable_notional))
 
@@ -156,7 +156,7 @@ def _is_blocked_by_stop(instrument: TradedInstrument, entry: RequestedOrder) -> 
     return instrument.market.is_one_sided and any(stop.params.side != entry.request.side for stop in stops)
 
 
-def _lift_stops_or_end_add(
+def _suspend_stops_or_cancel_add(
     state: ExecutorState, instrument: TradedInstrument, add: RequestedOrder, price: Decimal
 ) -> None:
     """Have a position's stops canceled for a few seconds so that an add can be sent, or else end the add.
@@ -171,7 +171,7 @@ def _lift_stops_or_end_add(
         log.end_order(state, add, OrderCanceled, DECLINED + BESIDE_STOP)
     elif has_lift_expired:
         log.end_order(state, add, OrderCanceled, STOP_STAYED)
-    elif instrument.is_safe_to_close and not _are_any_stops_lifted(state.instruments.values(), state.now):
+    elif instrument.can_rely_on_position and not _are_any_stops_lifted(state.instruments.values(), state.now):
         add.stops_lifted_until = state.now + STOP_LIFT_NS
 
 
@@ -301,7 +301,9 @@ def _with_attached_stop(instrument: TradedInstrument, planned: PlannedOrder, pri
     # market, the entry and its attached stop are canceled before any other stop is placed.
     has_other_entry = any(order.role == "entry" and order is not entry for order in instrument.orders.values())
     is_only_lot = instrument.position == ZERO and not has_other_entry
-    is_harmless = instrument.is_capped_by_reduce_only or (market.is_one_sided and instrument.can_stops_only_close_book)
+    is_harmless = instrument.can_rely_on_reduce_only or (
+        market.is_one_sided and instrument.are_stops_limited_to_book_position
+    )
     stops = stops_of(instrument, entry)
     if not (will_rest and is_only_lot and is_harmless and stops):
         return planned

@@ -86,9 +86,9 @@ class TradedInstrument(Struct):
     """These are the recent changes, oldest first."""
     pending_write_offs: dict[str, ReleaseRequested] = {}
     pending_actions: dict[str, PendingAction] = {}
-    first_agreed_at: int = 0
+    first_reconciled_at: int = 0
     """A reconciliation first found book and venue in agreement at this time. Nothing is placed before."""
-    last_agreed_at: int = 0
+    last_reconciled_at: int = 0
     trades_booked_until: int = 0
     funding_booked_until: int = 0
     """Reads advance both times ahead of the log."""
@@ -97,7 +97,7 @@ class TradedInstrument(Struct):
     the earlier ones are booked."""
     has_lost_orders: bool = False
     """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
-    share_change_tolerance: Decimal = UNLIMITED
+    split_suspicion_threshold: Decimal = UNLIMITED
     """Up to this change of shares without a trade counts as the owner's. It is 0 if the book has held shares since it
     last agreed with the venue, and a lot just after a split, since brokers differ in what they do with fractions."""
 
@@ -131,7 +131,7 @@ class TradedInstrument(Struct):
     """This process has sent these stops, by client order id, and has not looked them up since."""
     stop_adopted_at: int = 0
     """At this time, a stop that the log lacked was last found at the venue and logged."""
-    has_outside_activity: bool = False
+    has_someone_else_acted: bool = False
     """Whether someone else has traded, canceled a stop or placed an order of the book's. Only `unlogged.py` asks."""
     unreadable_ban_until: int = 0
     """Entries are rejected until this time, because the adapter did not understand an answer."""
@@ -139,7 +139,7 @@ class TradedInstrument(Struct):
     """The venue last reported this signed quantity for the whole account."""
     holdings_answer_number: int = 0
     """That report had this `ExecutorState.answer_number`."""
-    is_backed_by_holdings: bool = False
+    do_fresh_holdings_cover_position: bool = False
     """Whether holdings have shown, since the position last became stale, that the account still has all of it."""
     share_count_status: Literal["due", "agrees", "differs"] = "due"
     """This says how the broker's number of shares compares with the book's; see `share_count.py`."""
@@ -152,14 +152,14 @@ class TradedInstrument(Struct):
     """This is set only while the split is pending."""
     shortfall: Decimal = ZERO
     """The venue has twice reported that the account lacks this much of the position."""
-    is_closable_confirmed: bool = False
+    is_closable_quantity_known: bool = False
     """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
     venue_open_orders: list[OrderReport] = []
     """This is the venue's latest list, with the owner's orders."""
     orders_missing_from_log: list[OrderReport] | None = None
     """An executor has placed these open orders, but the log lacks them. It is None until open orders are read."""
     owner_orders: list[OrderReport] = []
-    unexplained_lock_since: int = 0
+    coins_reserved_by_unknown_since: int = 0
     """Since this time, something that is no listed order has locked some of the coins; 0 if nothing does."""
     alerted_blocking_order_id: str = ""
     """An alert has been raised for the `blocking_owner_order` with this id at the venue."""
@@ -184,10 +184,10 @@ class TradedInstrument(Struct):
     def mark_position_stale(self) -> None:
         """Mark the position as possibly out of date, so that the venue's trades are read before it is used."""
         self.is_position_stale = True
-        self.is_backed_by_holdings = False
+        self.do_fresh_holdings_cover_position = False
         self.next_trades_read_at = 0
 
-    def require_share_count(self) -> None:
+    def schedule_split_check(self) -> None:
         """Require a fresh share count from the broker, to rule out a split, before any order acts on the position.
 
         A count that is known to differ keeps that status, which already holds up orders.
@@ -245,9 +245,9 @@ class TradedInstrument(Struct):
         order.failures = 0
         order.retry_at = 0
         self.mark_position_stale()
-        self.require_share_count()
+        self.schedule_split_check()
 
-    def watch_level(self, order: RequestedOrder, level: Decimal, now: int) -> None:
+    def update_level_reached_at(self, order: RequestedOrder, level: Decimal, now: int) -> None:
         """Record in `order.level_reached_at` since when quotes have been at `level`, its trigger or limit price.
 
         Quotes outside trading hours do not count, except for a stop at a venue that has no stop orders.
@@ -266,7 +266,7 @@ class TradedInstrument(Struct):
             # The order may have just filled at the venue, or the price may come from a split.
             order.level_reached_at = self.quoted_at
             self.mark_position_stale()
-            self.require_share_count()
+            self.schedule_split_check()
 
     def closable_quantity(self, side: Side) -> Decimal:
         """Return the quantity that orders on a side can trade without opening a position.
@@ -315,36 +315,36 @@ class TradedInstrument(Struct):
         return self.market.kind == "margin"
 
     @property
-    def is_listed(self) -> bool:
+    def is_listed_at_venue(self) -> bool:
         """Whether the venue has not delisted the instrument."""
         return self.market.status != "delisted"
 
     @property
     def is_reachable(self) -> bool:
         """Whether the venue lists the instrument, and the reconciliation's queries about it are not failing."""
-        return self.is_listed and self.reads_failing_since == 0
+        return self.is_listed_at_venue and self.reads_failing_since == 0
 
     @property
-    def is_capped_by_reduce_only(self) -> bool:
+    def can_rely_on_reduce_only(self) -> bool:
         """Whether reduce-only keeps closing orders within the book's position, because the owner has none."""
         return self.market.has_reduce_only and self.owner_holding == ZERO
 
     @property
-    def may_repeat_stop(self) -> bool:
+    def is_duplicate_stop_harmless(self) -> bool:
         """Whether a duplicate stop would be harmless, because it could close only its own entry's position."""
         if len(self.lots) != 1:  # with several lots, a duplicate could close another entry's
             return False
-        return self.is_capped_by_reduce_only if self.market.has_reduce_only else self.can_stops_only_close_book
+        return self.can_rely_on_reduce_only if self.market.has_reduce_only else self.are_stops_limited_to_book_position
 
     @property
-    def can_stops_only_close_book(self) -> bool:
+    def are_stops_limited_to_book_position(self) -> bool:
         """Whether a surplus stop could neither open a position nor sell what the account's owner holds."""
         market = self.market
         owner_has_holding = abs(self.owner_holding) >= max(market.lot_size, market.min_quantity)
         if market.kind == "spot" and self.last_price != ZERO:  # fees in the coin leave dust after every round trip
             owner_has_holding &= self.owner_holding * self.last_price >= market.min_notional
 
-        has_begun_trading = market.status == "trading" and self.first_agreed_at != 0
+        has_begun_trading = market.status == "trading" and self.first_reconciled_at != 0
         return market.has_harmless_stops and has_begun_trading and not owner_has_holding
 
     @property
@@ -353,24 +353,24 @@ class TradedInstrument(Struct):
 
         A second closing order could then reverse the position. The result is False if reduce-only prevents that.
         """
-        if self.is_capped_by_reduce_only:
+        if self.can_rely_on_reduce_only:
             return False
         if self.orders_missing_from_log is None:  # the open orders have not been read yet
             return self.reads_failing_since == 0  # a list that cannot be read must not keep the position open
         return any(self.closable_quantity(report.side) > ZERO for report in self.orders_missing_from_log)
 
     @property
-    def is_safe_to_close(self) -> bool:
+    def can_rely_on_position(self) -> bool:
         """Whether the position is known well enough that a closing order cannot open an opposite one."""
-        if self.is_capped_by_reduce_only:  # the venue itself prevents that
+        if self.can_rely_on_reduce_only:  # the venue itself prevents that
             return True
 
         # The account's holdings must have confirmed the position: the trade history alone does not, because Interactive
         # Brokers clears it at midnight. A spot market needs no confirmation, since it cannot sell more than is there.
-        is_confirmed = self.is_closable_confirmed or self.market.kind == "spot"
+        is_confirmed = self.is_closable_quantity_known or self.market.kind == "spot"
 
         # If trades may have been missed since, only fresh holdings that still cover the position will do.
-        is_current = (self.is_backed_by_holdings or not self.is_position_stale) and not self.unbooked_trades
+        is_current = (self.do_fresh_holdings_cover_position or not self.is_position_stale) and not self.unbooked_trades
         return is_confirmed and is_current and not self.may_have_unknown_closing_order
 
     @property

@@ -27,7 +27,7 @@ def build_inventory(state: ExecutorState) -> VenueInventory:
             descriptions = of_book if is_in_doubt or instrument.position != ZERO else of_others
             descriptions.append(f"{plain(instrument.account_holding):f} {instrument_id}")
 
-        if instrument.is_listed:
+        if instrument.is_listed_at_venue:
             for report in instrument.venue_open_orders:
                 descriptions = of_book if is_in_doubt or report not in instrument.owner_orders else of_others
                 descriptions.append(f"order {report.venue_order} in {instrument_id} to {describe_order(report)}")

@@ -69,11 +69,11 @@ def on_markets(state: ExecutorState, venue_markets: Sequence[Market]) -> None:
             continue
 
         changed_filters = [name for name in FILTER_NAMES if getattr(new, name) != getattr(old, name)]
-        if changed_filters and instrument.is_listed:
+        if changed_filters and instrument.is_listed_at_venue:
             text = "the venue now has " + ", ".join(f"{name} {plain(getattr(new, name))}" for name in changed_filters)
             advice = "Stops and exits follow it. Run `quorum venue check BOOK.yaml`, or entries may be rejected."
             log.report_mismatch(state, VenueMismatch("market", instrument_id, text, advice, halts=False))
-        if not instrument.is_listed:  # it was delisted and is back
+        if not instrument.is_listed_at_venue:  # it was delisted and is back
             instrument.orders_missing_from_log = None  # unknown until its open orders are read
         instrument.market = new
 
@@ -110,7 +110,7 @@ def trading_obstacles(instrument: TradedInstrument, now: int) -> Iterator[VenueM
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF_ADVICE}"
         text = f"the venue has {status} it"
-        if instrument.has_shares and instrument.position != ZERO and not instrument.is_listed:
+        if instrument.has_shares and instrument.position != ZERO and not instrument.is_listed_at_venue:
             holdings = f"the book holds {plain(instrument.position)}, the venue {plain(instrument.account_holding)}"
             text += f" or renamed it: {holdings} by this name"
         yield VenueMismatch("market", instrument_id, text, advice, halts=False)
@@ -131,11 +131,11 @@ def _have_reads_failed_for_long(instrument: TradedInstrument, now: int) -> bool:
 def _must_write_off_wait(state: ExecutorState, instrument: TradedInstrument, instrument_id: str) -> bool:
     """Return whether a write-off has to wait, because the position may still change and the venue will say how."""
     may_still_change = instrument.working_placements or not instrument.is_up_to_date
-    was_ever_reconciled = instrument.first_agreed_at != 0  # the executor places nothing before that
+    was_ever_reconciled = instrument.first_reconciled_at != 0  # the executor places nothing before that
     if not may_still_change or not was_ever_reconciled:
         return False
 
-    is_unreachable = not instrument.is_listed or _have_reads_failed_for_long(instrument, state.now)
+    is_unreachable = not instrument.is_listed_at_venue or _have_reads_failed_for_long(instrument, state.now)
     if is_unreachable:
         return False
 

@@ -65,7 +65,7 @@ def reconcile_altered_stops(state: ExecutorState, instrument: TradedInstrument) 
 
         # The stop is canceled only if it can be placed again.
         is_blocked = instrument.blocking_owner_order is not None or state.log_outage_since != 0
-        can_be_replaced = instrument.is_safe_to_close and instrument.market.status == "trading" and not is_blocked
+        can_be_replaced = instrument.can_rely_on_position and instrument.market.status == "trading" and not is_blocked
         was_seen_before = mismatch in state.rounds_by_mismatch
         account_has_whole_position = instrument.shortfall == ZERO
         if was_seen_before and can_be_replaced and account_has_whole_position:
@@ -115,7 +115,7 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     reports = instrument.orders_missing_from_log
     if not reports or instrument.market.status != "trading" or instrument.blocking_owner_order:
         return
-    can_close_safely = instrument.is_up_to_date or instrument.is_capped_by_reduce_only
+    can_close_safely = instrument.is_up_to_date or instrument.can_rely_on_reduce_only
     if state.is_stopping or not can_close_safely:
         return
 

@@ -44,12 +44,12 @@ def may_overlap_stops(instrument: TradedInstrument, order: RequestedOrder) -> bo
     """
     # Reduce-only keeps an exit and the stops within the position. So an exit may overlap them even after a lost
     # placement has been given up.
-    if instrument.is_capped_by_reduce_only and order.role == "exit":
+    if instrument.can_rely_on_reduce_only and order.role == "exit":
         keeps_getting_lost = order.undelivered_tries >= MAX_LOST_CLOSES
         return keeps_getting_lost or order in instrument.orders_with_lost_close
 
     # Otherwise it overlaps only while a placement cannot be found at the venue, and a surplus stop would be harmless.
-    return order in instrument.orders_with_lost_close and instrument.may_repeat_stop
+    return order in instrument.orders_with_lost_close and instrument.is_duplicate_stop_harmless
 
 
 def reserves_position(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:
@@ -120,7 +120,9 @@ def _may_go_ahead_of(
         for placement in obstacles
     )
     are_all_lost_stops = all(placement.is_possibly_lost_stop for placement in obstacles)
-    is_overlap_harmless = instrument.is_capped_by_reduce_only or (instrument.may_repeat_stop and are_all_lost_stops)
+    is_overlap_harmless = instrument.can_rely_on_reduce_only or (
+        instrument.is_duplicate_stop_harmless and are_all_lost_stops
+    )
 
     # A triggered stop or take-profit must close the whole position, or a stuck order could also close another lot.
     position_after = instrument.closable_quantity(closing_order.request.side) - quantity

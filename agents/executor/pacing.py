@@ -116,7 +116,7 @@ def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> 
 
     # One cancel is normally enough. Under reduce-only, an exit may go ahead of a stop that has survived `MAX_CANCELS`
     # cancels, so all of those are sent first.
-    enough_cancels = MAX_CANCELS if instrument.is_capped_by_reduce_only else 1
+    enough_cancels = MAX_CANCELS if instrument.can_rely_on_reduce_only else 1
     has_last_cancel_failed = (Cancel, client_id) in state.backoffs
     if placement.cancels_sent < enough_cancels or has_last_cancel_failed:
         return False
@@ -176,7 +176,9 @@ def _back_off(state: ExecutorState, command: Command, result: VenueFailure | Ref
 
     # The waits grow with each failure. They stay short while a position lacks its stop, unless the venue asks for more.
     retry_after_s = result.retry_after_s if isinstance(result, Refusal) else 0
-    is_stop_missing = any(lacks_stop(instrument) for instrument in state.instruments.values() if instrument.is_listed)
+    is_stop_missing = any(
+        lacks_stop(instrument) for instrument in state.instruments.values() if instrument.is_listed_at_venue
+    )
 
     # The call itself waits twice as long as the others, so that one broken endpoint does not starve them.
     backoffs_with_factor = [(call_backoff, 2)]

@@ -71,7 +71,7 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
 
     # Stops and take-profits are canceled only once the instrument is known to be flat, with no order at the venue.
     has_exposure = instrument.position != ZERO or instrument.working_placements or instrument.orders_missing_from_log
-    was_ever_reconciled = instrument.first_agreed_at != 0
+    was_ever_reconciled = instrument.first_reconciled_at != 0
     if was_ever_reconciled and instrument.is_up_to_date and not has_exposure:
         _cancel_leftovers_of_kill(instrument, state.killed_at)
 
@@ -118,7 +118,7 @@ def update_closing_orders(state: ExecutorState, instrument: TradedInstrument) ->
     for protective in protective_orders:
         _trigger_if_needed(state, instrument, protective)
     for order in watched_limit_exits(instrument, state.now):
-        instrument.watch_level(order, order.request.limit_price or ZERO, state.now)
+        instrument.update_level_reached_at(order, order.request.limit_price or ZERO, state.now)
     _resolve_small_lots(state, instrument, protective_orders)
 
     # The desk cancels the old stop once its replacement is accepted, so a replacement must rest at the venue first.
@@ -183,7 +183,7 @@ def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, prote
         _report_forced_close(state, instrument, protective)
 
     # Only a fresh quote shows that the price is past the trigger.
-    instrument.watch_level(order, protective.trigger_price, state.now)
+    instrument.update_level_reached_at(order, protective.trigger_price, state.now)
     is_past_trigger = order.level_reached_at != 0 and instrument.fresh_price(order.request.side, state.now) is not None
     if order.is_triggered:
         # A market order that did not arrive is delayed, so that a stop order can protect the position meanwhile. Past
@@ -261,7 +261,7 @@ def _update_unsent_exit(state: ExecutorState, instrument: TradedInstrument, orde
 
     # The exit stays while the position may still change, or enough of it is left to trade.
     closable = instrument.closable_quantity(order.request.side)
-    is_position_known = instrument.is_up_to_date or (instrument.position == ZERO and not instrument.is_listed)
+    is_position_known = instrument.is_up_to_date or (instrument.position == ZERO and not instrument.is_listed_at_venue)
     may_position_change = not is_position_known or exit_awaits_entry(instrument, order)
     quantity = min(closable, order.remaining)
     if may_position_change or tradable_quantity(instrument, quantity, order.request.limit_price) > ZERO:

@@ -126,7 +126,7 @@ def keeps_stops_without_position(instrument: TradedInstrument) -> bool:
     That report may be wrong, so they stay if they could neither open a position nor sell the owner's holding.
     `shortfall` is the quantity that the account is reported to lack.
     """
-    return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.can_stops_only_close_book
+    return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.are_stops_limited_to_book_position
 
 
 def is_stop_irreplaceable(instrument: TradedInstrument) -> bool:

@@ -47,11 +47,11 @@ def start_round(state: ExecutorState) -> None:
     """Start a reconciliation by queuing its reads: open orders, trades and funding, then balances and positions."""
     reads: list[Command] = []
     for instrument_id, instrument in state.instruments.items():
-        if instrument.is_listed:
+        if instrument.is_listed_at_venue:
             reads.append(ReadOrders(instrument_id))
 
         # Until book and venue have agreed once, the book has placed nothing, so no trade can be its own.
-        if instrument.is_listed and instrument.first_agreed_at != 0:
+        if instrument.is_listed_at_venue and instrument.first_reconciled_at != 0:
             reads.append(ReadTrades(instrument_id, instrument.trades_booked_until - READ_OVERLAP_NS))
             if instrument.market.kind == "perpetual":
                 reads.append(ReadFunding(instrument_id, instrument.funding_booked_until - READ_OVERLAP_NS))
@@ -142,7 +142,7 @@ def _reconcile_instrument(
 ) -> list[VenueMismatch]:
     """Return all differences between book and venue in one instrument. Open orders lock `locked_quantity` there."""
     mismatches = list(markets.trading_obstacles(instrument, state.now))
-    if not instrument.is_listed:
+    if not instrument.is_listed_at_venue:
         return mismatches
 
     # In a market that is down, a stuck order is no surprise, and does not halt the book. Missing trades always do.
@@ -179,8 +179,8 @@ def _do_closing_orders_await_holdings(instrument: TradedInstrument) -> bool:
 
     Without that, they might open an opposite position. Spot needs no confirmation: it cannot sell more than is there.
     """
-    is_unconfirmed = instrument.market.kind != "spot" and not instrument.is_closable_confirmed
-    return is_unconfirmed and instrument.is_reachable and not instrument.is_safe_to_close
+    is_unconfirmed = instrument.market.kind != "spot" and not instrument.is_closable_quantity_known
+    return is_unconfirmed and instrument.is_reachable and not instrument.can_rely_on_position
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
@@ -188,14 +188,14 @@ def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balanc
 
     `balance` is the account's balance, or None if it could not be compared or differs.
     """
-    is_day_old = state.now - instrument.last_agreed_at >= NS_PER_DAY
+    is_day_old = state.now - instrument.last_reconciled_at >= NS_PER_DAY
     sets_reference_balance = state.expected_balance is None and balance is not None
     settles_lost_order = _may_have_traded_unseen(instrument)
 
     # The event also sets how far the account's shares may change without a trade. While the book holds some, any change
     # suggests a stock split. While it is flat, any change is the account owner's business.
     tolerance = ZERO if instrument.position != ZERO else UNLIMITED
-    changes_tolerance = instrument.has_shares and instrument.share_change_tolerance != tolerance
+    changes_tolerance = instrument.has_shares and instrument.split_suspicion_threshold != tolerance
     is_worth_logging = is_day_old or sets_reference_balance or settles_lost_order or changes_tolerance
 
     is_holding_explained = instrument.unexplained_change == ZERO and instrument.share_count_status != "differs"
@@ -214,7 +214,7 @@ def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balanc
 
 def _is_comparable(instrument: TradedInstrument) -> bool:
     """Return whether the book's position is settled, so that it can be compared with the venue's."""
-    is_settled = instrument.is_up_to_date or instrument.first_agreed_at == 0
+    is_settled = instrument.is_up_to_date or instrument.first_reconciled_at == 0
     return instrument.is_reachable and not instrument.pending_actions and is_settled
 
 
@@ -223,7 +223,7 @@ def _may_have_traded_unseen(instrument: TradedInstrument) -> bool:
     if instrument.market.kind == "spot":  # only brokers forget trades
         return False
     return any(
-        placement.status == "lost" and placement.changed_at > instrument.last_agreed_at
+        placement.status == "lost" and placement.changed_at > instrument.last_reconciled_at
         for placement in instrument.ended_placements.values()
     )
 
@@ -236,8 +236,8 @@ def _reconcile_position(
     This also updates how far the position can be relied on, and books transfers by the account's owner. Open orders
     lock `locked_quantity` of the account's holding.
     """
-    if instrument.first_agreed_at == 0:
-        instrument.is_closable_confirmed = True
+    if instrument.first_reconciled_at == 0:
+        instrument.is_closable_quantity_known = True
         yield from _starting_position_mismatch(instrument)
         return
 
@@ -273,9 +273,9 @@ def _reconcile_position(
 def _track_unexplained_lock(instrument: TradedInstrument, locked_by_others: Decimal, now: int) -> None:
     """Record since when the venue has locked coins that no open order of the book or the account's owner explains."""
     if locked_by_others == ZERO or instrument.owner_orders:
-        instrument.unexplained_lock_since = 0
-    elif instrument.unexplained_lock_since == 0:
-        instrument.unexplained_lock_since = now
+        instrument.coins_reserved_by_unknown_since = 0
+    elif instrument.coins_reserved_by_unknown_since == 0:
+        instrument.coins_reserved_by_unknown_since = now
 
 
 def _update_closable_quantity(instrument: TradedInstrument, shortfall: Decimal, *, is_intact: bool) -> None:
@@ -286,7 +286,7 @@ def _update_closable_quantity(instrument: TradedInstrument, shortfall: Decimal, 
     """
     placements = instrument.working_placements.values()
     if shortfall == ZERO:  # the whole position is there to be closed
-        instrument.is_closable_confirmed = True
+        instrument.is_closable_quantity_known = True
 
     # The recorded shortfall, by which stops and exits are cut, grows only after a second finding. It shrinks at once,
     # except while an entry is open, whose unbooked fill could hide it.
@@ -295,7 +295,7 @@ def _update_closable_quantity(instrument: TradedInstrument, shortfall: Decimal, 
 
     # The holdings vouch for the position only if no order is in flight, being canceled, or has an unbooked fill.
     are_orders_settled = all(placement.is_open_and_booked for placement in placements)
-    instrument.is_backed_by_holdings = is_intact and are_orders_settled
+    instrument.do_fresh_holdings_cover_position = is_intact and are_orders_settled
 
 
 def _book_owner_transfer(state: ExecutorState, instrument: TradedInstrument, change: Decimal) -> None:
@@ -371,20 +371,20 @@ def _confirm_shortfall(
     state: ExecutorState, instrument: TradedInstrument, mismatch: VenueMismatch, shortfall: Decimal
 ) -> None:
     """Cut stops and exits to what the account holds, if the previous reconciliation has found the same difference."""
-    if state.now < instrument.unexplained_lock_since + POLL_NS:
+    if state.now < instrument.coins_reserved_by_unknown_since + POLL_NS:
         # A new lock may be another executor's stop, which the lists do not show yet. So the count starts again.
         state.rounds_by_mismatch.pop(mismatch, None)
     elif mismatch in state.rounds_by_mismatch:
         if shortfall > instrument.shortfall:
             for order in instrument.orders.values():
                 order.failures = 0  # they failed because they were too large
-        instrument.is_closable_confirmed = True
+        instrument.is_closable_quantity_known = True
         instrument.shortfall = shortfall
 
 
 def _comparable_balance(instruments: Iterable[TradedInstrument], holdings: Holdings) -> Decimal | None:
     """Return the account's balance in the quote currency, or None while the book's trades cannot account for it."""
-    tradable = [instrument for instrument in instruments if instrument.is_listed]
+    tradable = [instrument for instrument in instruments if instrument.is_listed_at_venue]
     if not tradable or not all(map(_is_comparable, tradable)):
         return None
 
@@ -424,7 +424,7 @@ def _reconcile_balance(state: ExecutorState, balance: Decimal) -> VenueMismatch 
         state.expected_balance = None
         return None
 
-    market = next(instrument.market for instrument in instruments if instrument.is_listed)
+    market = next(instrument.market for instrument in instruments if instrument.is_listed_at_venue)
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
     return VenueMismatch("balance", market.instrument, text, advice, halts=False)

@@ -108,12 +108,12 @@ def _record_missing(state: ExecutorState, instrument: TradedInstrument, placemen
         if placement.status == "sent" and not is_counted_or_harmless:
             order.failures += 1
         elif placement.status == "open":  # someone else may have canceled it
-            instrument.has_outside_activity = True
+            instrument.has_someone_else_acted = True
     log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
 
     # The position's stop was canceled to make room for a closing order. If that keeps getting lost, it is put off so
     # that the stop can be placed again. There is no need for that if the venue lets the two overlap safely.
-    can_stop_rest_beside = order.is_triggered and instrument.may_repeat_stop
+    can_stop_rest_beside = order.is_triggered and instrument.is_duplicate_stop_harmless
     if order.undelivered_tries >= MAX_LOST_CLOSES and not can_stop_rest_beside:
         retries.let_stop_return(instrument, placement, state.now + RECONCILE_NS)
     placement.next_lookup_at = NEVER
@@ -127,7 +127,7 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orde
 
     # Brokers adjust, replace or cancel stops at a split, so a stop that has changed or gone calls for a share count.
     if any(earlier not in open_orders for earlier in instrument.venue_open_orders if earlier.trigger_price):
-        instrument.require_share_count()
+        instrument.schedule_split_check()
     instrument.venue_open_orders = list(open_orders)
 
     # Each of our orders is marked as missing and due for a lookup at once. Its report in the list then undoes that.
@@ -219,8 +219,8 @@ def _must_show_as_open(market: Market, placement: TrackedPlacement, requested_at
 def _recheck_position(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Have trades and holdings read before anything is closed."""
     instrument.mark_position_stale()
-    instrument.require_share_count()
-    instrument.is_closable_confirmed = False
+    instrument.schedule_split_check()
+    instrument.is_closable_quantity_known = False
     state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
 
@@ -315,7 +315,7 @@ def _track_stop_changes(
         # Where stops can be amended, even the smallest change shows that someone else is managing this one.
         if is_amendable:
             has_changed = report.quantity != sent.quantity or report.trigger_price != sent.trigger_price
-            instrument.has_outside_activity |= has_changed
+            instrument.has_someone_else_acted |= has_changed
 
 
 def _confirm_amendment(state: ExecutorState, placement: TrackedPlacement, report: OrderReport) -> None:

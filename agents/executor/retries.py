@@ -58,7 +58,7 @@ def _retry_rejected_close(
     instrument.mark_position_stale()  # the position may be smaller than it seems
 
     # An order that the venue does not show yet may have closed the position, or reserved its coins or shares.
-    are_coins_newly_locked = state.now < instrument.unexplained_lock_since + POLL_NS
+    are_coins_newly_locked = state.now < instrument.coins_reserved_by_unknown_since + POLL_NS
     has_lost_stop = any(other.is_possibly_lost_stop for other in instrument.working_placements.values())
     may_be_reserved = rejection.kind == "funds" and (are_coins_newly_locked or has_lost_stop)
 
@@ -142,8 +142,8 @@ def schedule_retry_after_end(
     order = placement.order
     if placement.status in ("sent", "open") and report.filled == ZERO:  # the executor has asked for no cancel
         instrument.mark_position_stale()
-        instrument.require_share_count()
-        instrument.has_outside_activity |= order.role == "stop" and report.status == "canceled"
+        instrument.schedule_split_check()
+        instrument.has_someone_else_acted |= order.role == "stop" and report.status == "canceled"
 
         # It is no failure if an immediate-or-cancel order has found no taker at its limit.
         has_missed_its_price = order.is_limit_exit and placement.is_immediate
@@ -168,7 +168,7 @@ def let_stop_return(instrument: TradedInstrument, placement: TrackedPlacement, u
     order = placement.order
     is_closing = placement.is_immediate_close or (placement.is_in_auction and order.role == "exit")
     # With reduce-only, an exit that keeps failing is sent beside the stop, so the two need not take turns.
-    may_overlap_stop = order.role == "exit" and instrument.is_capped_by_reduce_only
+    may_overlap_stop = order.role == "exit" and instrument.can_rely_on_reduce_only
     # A stop cannot be placed at a venue without stop orders, or once the price is past its trigger.
     can_stop_rest = instrument.market.has_stops and (order.role != "stop" or order.may_rest)
     if is_closing and not may_overlap_stop and can_stop_rest:

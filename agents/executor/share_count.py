@@ -30,14 +30,14 @@ HALT_ADVICE = (
 def suggests_split(instrument: TradedInstrument) -> bool:
     """Return whether the broker's share count differs from the book's in a way that a split could explain."""
     # The tolerance is infinite if the book has stayed flat. Any change is then the owner's affair.
-    if not instrument.has_shares or instrument.share_change_tolerance.is_infinite():
+    if not instrument.has_shares or instrument.split_suspicion_threshold.is_infinite():
         return False
     if instrument.position == ZERO and instrument.account_holding == ZERO:
         return False
 
     lacks_shares = backed_quantity(instrument.position, instrument.account_holding) < abs(instrument.position)
     unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
-    return lacks_shares or abs(unexplained_change) > instrument.share_change_tolerance or _has_split_stop(instrument)
+    return lacks_shares or abs(unexplained_change) > instrument.split_suspicion_threshold or _has_split_stop(instrument)
 
 
 def _has_split_stop(instrument: TradedInstrument) -> bool:
@@ -89,7 +89,7 @@ def update_status(instrument: TradedInstrument, now: int) -> None:
     send_times = (order.request.place_from for order in instrument.orders.values())
     has_order_become_due = any(instrument.shares_counted_at < send_at <= now for send_at in send_times)
     if has_order_become_due:
-        instrument.require_share_count()
+        instrument.schedule_split_check()
 
 
 def blocks_orders(state: ExecutorState, instrument: TradedInstrument) -> bool:
@@ -97,7 +97,7 @@ def blocks_orders(state: ExecutorState, instrument: TradedInstrument) -> bool:
 
     If the check itself keeps failing, stops and exits are not held up.
     """
-    if not (instrument.has_shares and instrument.is_listed):
+    if not (instrument.has_shares and instrument.is_listed_at_venue):
         return False
     if instrument.share_count_status == "differs":
         # Until a split is certain, a trade that has not been read may explain the difference.

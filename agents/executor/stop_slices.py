@@ -92,12 +92,14 @@ def _slices_of(instrument: TradedInstrument, stop: RequestedOrder) -> _Slices:
     ]
 
     # Under reduce-only, two stops cannot reverse the position. So a moved stop need not wait for the old one's cancel.
-    may_overlap_old_stop = bool(stop.request.replaces) and instrument.is_capped_by_reduce_only
+    may_overlap_old_stop = bool(stop.request.replaces) and instrument.can_rely_on_reduce_only
     slices = _Slices(counted=[], replaced=[], lost=[])
     for placement in placements:
         if may_overlap_old_stop and placement.order is not stop:
             slices.replaced.append(placement)
-        elif placement.is_possibly_lost_stop and instrument.may_repeat_stop:  # if it turns up, one slice is canceled
+        elif (
+            placement.is_possibly_lost_stop and instrument.is_duplicate_stop_harmless
+        ):  # if it turns up, one slice is canceled
             slices.lost.append(placement)
         else:
             slices.counted.append(placement)

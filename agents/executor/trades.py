@@ -146,7 +146,9 @@ def _queue_new_trades(state: ExecutorState, instrument: TradedInstrument, trades
             continue
 
         if placement_of(instrument, trade) is None:
-            if trade.at <= instrument.first_agreed_at:  # the holding on which book and venue first agreed includes it
+            if (
+                trade.at <= instrument.first_reconciled_at
+            ):  # the holding on which book and venue first agreed includes it
                 continue
             instrument.schedule_stop_search()  # it may come from a stop that the log lacks
         instrument.unbooked_trades[event_id] = UnbookedTrade(trade, state.now, state.answer_number)
@@ -159,7 +161,7 @@ def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Seq
     until = min((unbooked.trade.at for unbooked in instrument.unbooked_trades.values()), default=NEVER)
     for payment in sorted(payments, key=lambda payment: payment.at):
         event_id = _event_id(state.book, instrument, "funding", payment.id)
-        is_new = event_id not in instrument.booked_at_by_event_id and payment.at > instrument.first_agreed_at
+        is_new = event_id not in instrument.booked_at_by_event_id and payment.at > instrument.first_reconciled_at
         if is_new and since <= payment.at < until:
             # The book gets the fraction of the account's position that was its own at the time of the payment.
             newest_first = reversed(instrument.funding_fractions)
@@ -250,7 +252,7 @@ def _book_unmatched_trade(
     """
     market = instrument.market
     client_id = instrument.client_id_by_venue_id.get(trade.venue_order, "")
-    instrument.has_outside_activity = True
+    instrument.has_someone_else_acted = True
 
     # An order of the book's that the log lacks closes the book's position first. Anyone else's closes it last.
     if is_order_of_book(state.book, client_id):

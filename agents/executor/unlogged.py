@@ -49,7 +49,7 @@ def _may_place_stops(instrument: TradedInstrument) -> bool:
     Either a duplicate stop is harmless, or the broker has a fence: it refuses the stop if another executor may have
     used the account.
     """
-    if instrument.can_stops_only_close_book:
+    if instrument.are_stops_limited_to_book_position:
         return True
     return instrument.market.has_fence and instrument.market.status == "trading"
 
@@ -76,7 +76,7 @@ def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Seq
             del working[params.id]
 
     for instrument in copy.instruments.values():
-        instrument.has_outside_activity = False  # only what others do from now on makes the copy leave stops alone
+        instrument.has_someone_else_acted = False  # only what others do from now on makes the copy leave stops alone
         instrument.final_search_at_by_stop = {}  # a search for stops that have ended would hold up the new ones
     start_search(copy, sent)
     return copy
@@ -100,7 +100,7 @@ def series_of_this_executor(instrument: TradedInstrument, stop: RequestedOrder, 
 
 def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that keep positions protected by stops while the log cannot be written."""
-    is_duplicate_harmless = instrument.can_stops_only_close_book
+    is_duplicate_harmless = instrument.are_stops_limited_to_book_position
 
     # Where stops can be placed freely, only the entries that would block one are canceled.
     if is_duplicate_harmless:
@@ -110,7 +110,7 @@ def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator
     # where a duplicate stop could do harm.
     is_long_outage = state.now >= state.log_outage_since + POLL_NS
     may_get_no_stop = state.is_stopping or (is_long_outage and not is_duplicate_harmless)
-    if instrument.is_listed and may_get_no_stop:
+    if instrument.is_listed_at_venue and may_get_no_stop:
         yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_needing_stop(instrument))
 
     # No stop is placed until the search for earlier unlogged ones is over, or while a stock split is suspected.
@@ -123,7 +123,7 @@ def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     """Yield the calls that place and resize an instrument's stops while the log cannot be written, if that is safe."""
     # An open order of the book's that this executor does not track is the work of another executor.
     unlogged_orders = instrument.orders_missing_from_log or ()
-    instrument.has_outside_activity |= any(instrument.find_placement(report.id) is None for report in unlogged_orders)
+    instrument.has_someone_else_acted |= any(instrument.find_placement(report.id) is None for report in unlogged_orders)
     if _must_leave_stops_alone(instrument):
         return
 
@@ -141,9 +141,11 @@ def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
 
 def _must_leave_stops_alone(instrument: TradedInstrument) -> bool:
     """Return whether changing stops without the log is unsafe: the position is in doubt, or someone else is acting."""
-    is_position_in_doubt = instrument.is_position_stale or instrument.unbooked_trades or not instrument.is_safe_to_close
+    is_position_in_doubt = (
+        instrument.is_position_stale or instrument.unbooked_trades or not instrument.can_rely_on_position
+    )
     is_position_about_to_change = instrument.pending_actions or instrument.pending_write_offs
-    if instrument.has_outside_activity or is_position_in_doubt or is_position_about_to_change:
+    if instrument.has_someone_else_acted or is_position_in_doubt or is_position_about_to_change:
         return True
 
     # If a stop has left the list of open orders, another executor may have canceled it and used the next id.
@@ -166,7 +168,7 @@ def _calls_for_stop(
         return
 
     # Cancels that have begun are carried through, except where the stop might not be replaced.
-    is_duplicate_harmless = instrument.can_stops_only_close_book
+    is_duplicate_harmless = instrument.are_stops_limited_to_book_position
     if is_duplicate_harmless and not is_closing:
         canceling = (placement for placement in instrument.placements_of(stop) if placement.status == "canceling")
         yield from (VenueCall(Priority.CANCEL, placement) for placement in canceling)
@@ -185,8 +187,8 @@ def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: Request
     if (
         current
         and current.is_possibly_lost_stop
-        and instrument.may_repeat_stop
-        and instrument.can_stops_only_close_book
+        and instrument.is_duplicate_stop_harmless
+        and instrument.are_stops_limited_to_book_position
     ):
         instrument.use_up_unlogged_id(book, current)
 

@@ -114,7 +114,7 @@ class Checklist:
         state.next_reconcile_at = 0
         self._until(
             "agreement",
-            lambda: state.reconciled_at > since and self._inst.first_agreed_at and not state.rounds_by_mismatch,
+            lambda: state.reconciled_at > since and self._inst.first_reconciled_at and not state.rounds_by_mismatch,
         )
 
     def _add_up(self) -> None:

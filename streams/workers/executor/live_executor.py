@@ -370,7 +370,7 @@ class Executing(WorkerService):
 
             # The check is repeated when the venue's rules change, and every minute while entries are banned.
             is_due = checked_market != traded.market or (ban and now - checked_at > RECONCILE_NS)
-            if traded.is_listed and is_due:
+            if traded.is_listed_at_venue and is_due:
                 ban = self._prepare_instrument(instrument, traded.market)
                 self._instrument_checks[instrument.id] = traded.market, ban, now
             traded.entry_ban = ban
@@ -470,7 +470,7 @@ def _problem_of(driver: Driver) -> str:
 def _first_unfinished_work(state: ExecutorState) -> str:
     """Return what the executor has failed to get done in the first instrument with such work, or an empty string."""
     for instrument_id, instrument in state.instruments.items():
-        if instrument.orders and instrument.is_listed and (text := describe_unfinished_work(instrument)):
+        if instrument.orders and instrument.is_listed_at_venue and (text := describe_unfinished_work(instrument)):
             return f"{instrument_id}: {text}; check it at the venue"
     return ""
 
@@ -487,6 +487,6 @@ def _difference_of(driver: Driver) -> str:
             continue
 
         # Until book and venue have first agreed, a difference counts at once.
-        if difference in state.confirmed_mismatches or not state.instruments[difference.instrument].first_agreed_at:
+        if difference in state.confirmed_mismatches or not state.instruments[difference.instrument].first_reconciled_at:
             return f"{difference.instrument}: {difference.text}; run `quorum venue check --reconcile`"
     return ""

@@ -30,12 +30,12 @@ from quorum.agents.executor.protective_orders import (
     are_stops_lifted_for_add,
     exit_awaits_entry,
     is_dust,
-    is_stop_irreplaceable,
+    is_stop_replacement_blocked,
     keeps_stops_without_position,
     must_rest_before_acceptance,
     rests_in_full,
     tradable_quantity,
-    watched_limit_exits,
+    unsent_limit_exits,
 )
 from quorum.agents.executor.state import ExecutorState
 from quorum.ledger.money import ZERO, total
@@ -80,7 +80,7 @@ def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> I
     yield from _resting_limit_calls(instrument, protective_orders, close, state.now)
 
     # The price is read more often while the executor has to act on it, because an order does not rest at the venue.
-    limit_exits = watched_limit_exits(instrument, state.now)
+    limit_exits = unsent_limit_exits(instrument, state.now)
     if limit_exits or protective_orders:
         all_rest = not limit_exits and all(rests_in_full(instrument, protective) for protective in protective_orders)
         interval_ns = POLL_NS if all_rest else FAST_POLL_NS
@@ -113,7 +113,7 @@ def _wanted_stops(
         if placement.is_possibly_lost_stop
         and not (instrument.can_rely_on_reduce_only or instrument.is_duplicate_stop_harmless)
     )
-    if is_stop_irreplaceable(instrument) or awaits_lost_stop or not instrument.can_rely_on_position:
+    if is_stop_replacement_blocked(instrument) or awaits_lost_stop or not instrument.can_rely_on_position:
         return stops
 
     # A stop leaves for the closing order, or if it has triggered for less than the venue's minimum quantity.
@@ -136,7 +136,7 @@ def _may_stop_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted_st
             return True
         if wanted.order.request.replaces == stop.request.id and must_rest_before_acceptance(instrument, wanted):
             # The old stop stays if reduce-only lets both rest at once, or if the new one could not be placed now.
-            can_place_new = instrument.can_rely_on_position and not is_stop_irreplaceable(instrument)
+            can_place_new = instrument.can_rely_on_position and not is_stop_replacement_blocked(instrument)
             if instrument.can_rely_on_reduce_only or not can_place_new:
                 return True
     return False
@@ -218,7 +218,7 @@ def _resting_limit_calls(
     if must_make_room or close or not instrument.can_rely_on_position or instrument.market.status != "trading":
         return
 
-    for order in watched_limit_exits(instrument, now):
+    for order in unsent_limit_exits(instrument, now):
         if order.retry_at > now:
             continue
         limit_price = order.request.limit_price
@@ -243,7 +243,7 @@ def _next_close(
                 if tradable > ZERO:
                     return DueClose(order, tradable)
         return DueClose(in_flight[-1].order, ZERO)
-    if instrument.may_have_unknown_closing_order or is_stop_irreplaceable(instrument):
+    if instrument.may_have_unknown_closing_order or is_stop_replacement_blocked(instrument):
         return None
 
     # An order that is too small to trade counts only if the position is dust, whose stop must go for the write-off.
@@ -280,7 +280,7 @@ def _due_closes(
                 continue
             closes.append(DueClose(order, min(order.remaining, instrument.closable_quantity(order.request.side))))
 
-    for order in watched_limit_exits(instrument, state.now):
+    for order in unsent_limit_exits(instrument, state.now):
         if order.level_reached_at != 0:
             quantity = min(order.remaining, instrument.closable_quantity(order.request.side))
             closes.append(DueClose(order, tradable_quantity(instrument, quantity)))
@@ -301,7 +301,7 @@ def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, in_flight:
 
     Past its trigger the stop cannot rest, so waiting would leave the position unprotected.
     """
-    if stop.role != "stop" or not stop.is_triggered or is_stop_irreplaceable(instrument):
+    if stop.role != "stop" or not stop.is_triggered or is_stop_replacement_blocked(instrument):
         return False
 
     # If the stop's own market order is lost, that is repeated once, provided that no entry can fill meanwhile.

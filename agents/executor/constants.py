@@ -25,7 +25,7 @@ MAX_LOST_CLOSES = 2
 """After this many undelivered placements of a closing order in a row, the stop is no longer canceled for it at once."""
 MAX_CANCELS = 5
 """After this many cancels without effect, a position is closed although its reduce-only stop still rests."""
-URGENT_TRIES = 60
+MAX_RAPID_RETRIES = 60
 """For this many failures in a row, a missing stop waits at most a second. Venues ban clients that never relent."""
 
 WRITE_OFF_COMMAND = "`quorum control write-off BOOK INSTRUMENT --price PRICE`"

@@ -118,7 +118,7 @@ def resume(state: ExecutorState) -> ExecutorState:
         instrument.inherited_lot_ids = {*instrument.lots, *sent_lot_ids}
         for placement in instrument.working_placements.values():
             placement.is_resent = True  # the log does not say whether it was sent twice
-    unlogged.start_search(state)
+    unlogged.schedule_search_for_unlogged_stops(state)
     return state
 
 
@@ -185,7 +185,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
         if (has_orders or instrument.pending_write_offs or instrument.pending_actions) and not state.is_read_only:
             calls += _manage_orders(state, instrument)
         if instrument.is_listed_at_venue:
-            unlogged.advance_final_searches(instrument, state.now)
+            unlogged.schedule_searches_for_ended_stops(instrument, state.now)
             calls += _read_calls(state, instrument)
     calls += entries.resting_entry_lookups(state.instruments.values())
 
@@ -195,7 +195,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
 
 def _manage_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterable[VenueCall]:
     """Update an instrument's orders, and return the calls that place, change or cancel them at the venue."""
-    if instrument.is_listed_at_venue and unlogged.must_wait_for_search(state, instrument):
+    if instrument.is_listed_at_venue and unlogged.must_wait_for_unlogged_stops(state, instrument):
         return ()
     share_count.update_status(instrument, state.now)
     if state.log_outage_since != 0:  # the log cannot be written, so only protection matters
@@ -227,7 +227,7 @@ def _update_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
         return
 
     # Decide which orders are to be canceled, and end those that have nothing left at the venue.
-    protection.keep_last_stops(instrument)
+    protection.defer_cancels_of_last_stops(instrument)
     protection.obey_halts(state, instrument)
     for order in list(instrument.orders.values()):
         if _is_canceled_or_expired(order, state.now) and not instrument.placements_of(order):
@@ -304,7 +304,7 @@ def _read_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     instrument_id = instrument.market.instrument
 
     # Orders whose outcome is unknown are looked up.
-    for lookup in unlogged.search_commands(state, instrument):
+    for lookup in unlogged.queries_for_unlogged_stops(state, instrument):
         yield VenueCall(Priority.PROTECT, lookup, unlogged.search_starts_at(state, instrument))
     for placement in instrument.working_placements.values():
         if placement.next_lookup_at <= state.now:
@@ -368,7 +368,7 @@ def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> P
     # The two halves of an OCO order are each other's partners. A single order is paired with itself, and has none.
     for planned, client_id, partner_id in zip(planned_orders, client_ids, reversed(client_ids), strict=True):
         send_by = min(state.now + SEND_WITHIN_NS, planned.order.send_deadline)
-        log.start_placement(state, planned, client_id, send_by, "" if partner_id == client_id else partner_id)
+        log.record_placement(state, planned, client_id, send_by, "" if partner_id == client_id else partner_id)
 
     logged_params = [instrument.working_placements[client_id].params for client_id in client_ids]
     return Place(tuple(replace(params, is_repeatable=is_repeatable) for params in logged_params))

@@ -18,20 +18,28 @@ def build_inventory(state: ExecutorState) -> VenueInventory:
 
     Anything of doubtful ownership counts as the book's.
     """
-    of_book: list[str] = []
-    of_others: list[str] = []
+    book_positions_and_orders: list[str] = []
+    other_positions_and_orders: list[str] = []
     mismatched_ids = {mismatch.instrument for mismatch in state.rounds_by_mismatch if mismatch.kind == "position"}
     for instrument_id, instrument in state.instruments.items():
         is_in_doubt = instrument_id in mismatched_ids or instrument.share_count_status == "differs"
         if instrument.account_holding != ZERO:
-            descriptions = of_book if is_in_doubt or instrument.position != ZERO else of_others
+            descriptions = (
+                book_positions_and_orders if is_in_doubt or instrument.position != ZERO else other_positions_and_orders
+            )
             descriptions.append(f"{plain(instrument.account_holding):f} {instrument_id}")
 
         if instrument.is_listed_at_venue:
             for report in instrument.venue_open_orders:
-                descriptions = of_book if is_in_doubt or report not in instrument.owner_orders else of_others
+                descriptions = (
+                    book_positions_and_orders
+                    if is_in_doubt or report not in instrument.owner_orders
+                    else other_positions_and_orders
+                )
                 descriptions.append(f"order {report.venue_order} in {instrument_id} to {describe_order(report)}")
-    return VenueInventory(state.reconcile_started_at, tuple(of_book), tuple(of_others))
+    return VenueInventory(
+        state.reconcile_started_at, tuple(book_positions_and_orders), tuple(other_positions_and_orders)
+    )
 
 
 def next_kill_check_at(state: ExecutorState) -> int:
@@ -45,5 +53,5 @@ def next_kill_check_at(state: ExecutorState) -> int:
 
     # Even a clean check is repeated: it counts only if it began after the kill by the operator's clock, which may be
     # ahead.
-    is_confirmed_flat = state.inventory.at >= state.killed_at and not state.inventory.of_book
+    is_confirmed_flat = state.inventory.read_at >= state.killed_at and not state.inventory.book_positions_and_orders
     return state.reconciled_at + (POLL_NS if is_confirmed_flat else FAST_POLL_NS)

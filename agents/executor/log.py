@@ -32,7 +32,7 @@ def write_event(
     apply_event(state, event)
 
 
-def start_placement(
+def record_placement(
     state: ExecutorState, planned: PlannedOrder, client_id: str, send_by: int, oco_partner_id: str = ""
 ) -> None:
     """Log that an order is about to be sent to the venue under this client order id, which starts its tracking."""

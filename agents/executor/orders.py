@@ -21,15 +21,18 @@ from quorum.schemas.venue import OrderReport, Placement
 
 _IOC_ENTRY_LIFETIME_NS = 5 * NS_PER_S
 """An entry at the market gets this long to fill at a venue without immediate-or-cancel orders."""
-_SENDER_INDEX = 10
-_NUMBER_INDEX = 18
-_CHECKSUM_INDEX = 24
+_SENDER_SECTION_START = 10
+_NUMBER_SECTION_START = 18
+_CHECKSUM_SECTION_START = 24
 """The sections of a client order id start at these characters."""
 
 
 def with_checksum(book: str, client_id: str) -> str:
     """Return a client order id with its last 8 digits replaced by a checksum that depends on the book's name."""
-    return client_id[:_CHECKSUM_INDEX] + derived_id(client_id[:_CHECKSUM_INDEX], book, 0)[_CHECKSUM_INDEX:]
+    return (
+        client_id[:_CHECKSUM_SECTION_START]
+        + derived_id(client_id[:_CHECKSUM_SECTION_START], book, 0)[_CHECKSUM_SECTION_START:]
+    )
 
 
 def is_order_of_book(book: str, client_id: str) -> bool:
@@ -39,7 +42,7 @@ def is_order_of_book(book: str, client_id: str) -> bool:
 
 def series_of(client_id: str) -> str:
     """Return the prefix that an unlogged stop's id shares with the others of the same stop order and executor."""
-    return client_id[:_NUMBER_INDEX]
+    return client_id[:_NUMBER_SECTION_START]
 
 
 class RequestedOrder(Struct, eq=False):
@@ -97,7 +100,7 @@ class RequestedOrder(Struct, eq=False):
         # The first section is the same for all executors, so that each can tell which stop order an id belongs to.
         order_hash = derived_id(self.request.id, "unlogged", 0)
         sender_hash = derived_id(self.request.id, "unlogged", sender)
-        return order_hash[:_SENDER_INDEX] + sender_hash[_SENDER_INDEX:_NUMBER_INDEX]
+        return order_hash[:_SENDER_SECTION_START] + sender_hash[_SENDER_SECTION_START:_NUMBER_SECTION_START]
 
     def next_unlogged_id(self, book: str, series: str) -> str:
         """Return the next unused client id with this prefix, for a stop placed during an outage of the log."""
@@ -109,7 +112,7 @@ class RequestedOrder(Struct, eq=False):
 
     def matches_unlogged_id(self, client_id: str) -> bool:
         """Return whether a client order id is one that this stop would get during an outage of the log."""
-        return self.role == "stop" and client_id.startswith(self.unlogged_series()[:_SENDER_INDEX])
+        return self.role == "stop" and client_id.startswith(self.unlogged_series()[:_SENDER_SECTION_START])
 
     @property
     def remaining(self) -> Decimal:

@@ -11,10 +11,10 @@ from quorum.agents.executor.calls import Priority, VenueCall
 from quorum.agents.executor.constants import (
     MAX_CANCELS,
     MAX_FAILURES,
+    MAX_RAPID_RETRIES,
     POLL_NS,
     READ_OVERLAP_NS,
     RECONCILE_NS,
-    URGENT_TRIES,
 )
 from quorum.agents.executor.messages import (
     Cancel,
@@ -38,7 +38,7 @@ MAX_BACKOFF_S = 4.0
 """No call is made for this long after one failure, and after many. Longer waits would leave a position without its
 stop after an outage."""
 URGENT_BACKOFF_S = 0.5
-"""This is the longest wait while a stop is missing, for `URGENT_TRIES` failures. `Retry-After` still counts."""
+"""This is the longest wait while a stop is missing, for `MAX_RAPID_RETRIES` failures. `Retry-After` still counts."""
 
 
 class _QueueHead(NamedTuple):
@@ -98,7 +98,7 @@ def _may_pass_queue(state: ExecutorState, call: VenueCall, head: _QueueHead, thr
         return True
 
     # A call that has not been throttled itself waits only briefly: the limit may not apply to it.
-    waits_until = max(head.throttled_since, call.due_at) + _max_queue_wait_ns(state.answer_number)
+    waits_until = max(head.throttled_since, call.due_at) + _jittered_queue_wait_ns(state.answer_number)
     if state.now > waits_until and _backoff_of(state, call).throttled_since == 0:
         return True
 
@@ -122,7 +122,7 @@ def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> 
         return False
 
     # The lookup has the rate limit to itself for a limited number of tries. Then the cancel is repeated after all.
-    return 0 < state.times_throttled(Find, client_id) < URGENT_TRIES
+    return 0 < state.times_throttled(Find, client_id) < MAX_RAPID_RETRIES
 
 
 def _is_ready(state: ExecutorState, call: VenueCall) -> bool:
@@ -190,7 +190,7 @@ def _back_off(state: ExecutorState, command: Command, result: VenueFailure | Ref
     wait_starts_at = state.command_sent_at if has_order_timed_out else state.now
     for backoff, factor in backoffs_with_factor:
         backoff.failures += 1
-        max_wait_s = URGENT_BACKOFF_S if is_stop_missing and backoff.failures < URGENT_TRIES else MAX_BACKOFF_S
+        max_wait_s = URGENT_BACKOFF_S if is_stop_missing and backoff.failures < MAX_RAPID_RETRIES else MAX_BACKOFF_S
         wait_s = backoff_s(backoff.failures, factor * FIRST_BACKOFF_S, factor * max_wait_s, asked_s=retry_after_s)
         backoff.until = wait_starts_at + int(wait_s * NS_PER_S)
 
@@ -228,10 +228,10 @@ def _record_throttling(state: ExecutorState, backoff: CallBackoff, result: Venue
     # and has met the limit when it went ahead: so the limit does apply to them.
     is_first_failure = backoff.failures == 1
     if is_first_failure or state.has_jumped_queue:
-        state.queue_until = state.now + _max_queue_wait_ns(state.answer_number)
+        state.queue_until = state.now + _jittered_queue_wait_ns(state.answer_number)
 
 
-def _max_queue_wait_ns(answer_number: int) -> int:
+def _jittered_queue_wait_ns(answer_number: int) -> int:
     """Return the longest time for which other calls wait behind one that has met the venue's rate limit.
 
     The wait varies, because a fixed time could match the period of that limit. The executor uses no randomness, so

@@ -19,7 +19,7 @@ from quorum.agents.executor.protective_orders import (
     must_rest_before_acceptance,
     rests_in_full,
     tradable_quantity,
-    watched_limit_exits,
+    unsent_limit_exits,
 )
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, plain, to_cent, total
@@ -32,7 +32,7 @@ NOTABLE_DUST = Decimal("0.01")
 """Dust raises an alert from this fraction of the account's largest order on."""
 
 
-def keep_last_stops(instrument: TradedInstrument) -> None:
+def defer_cancels_of_last_stops(instrument: TradedInstrument) -> None:
     """Defer the cancel of an open position's only stop, unless the strategy has removed that stop on purpose.
 
     Such a cancel means that the desk wrongly believes the position closed, for example after a false fill.
@@ -67,7 +67,7 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
     if state.now < state.killed_at + POLL_NS or has_exit:
         return
 
-    _close_positions_for_kill(instrument, state.killed_at)
+    _close_lots_from_before_kill(instrument, state.killed_at)
 
     # Stops and take-profits are canceled only once the instrument is known to be flat, with no order at the venue.
     has_exposure = instrument.position != ZERO or instrument.working_placements or instrument.orders_missing_from_log
@@ -76,7 +76,7 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
         _cancel_leftovers_of_kill(instrument, state.killed_at)
 
 
-def _close_positions_for_kill(instrument: TradedInstrument, killed_at: int) -> None:
+def _close_lots_from_before_kill(instrument: TradedInstrument, killed_at: int) -> None:
     """Close each lot from before a kill at the market, by triggering its stop, or else its take-profit.
 
     A lot with neither stays open, since no approved order could close it.
@@ -111,13 +111,13 @@ def update_closing_orders(state: ExecutorState, instrument: TradedInstrument) ->
     This accepts stops and take-profits, triggers those whose price was passed without the venue acting, writes off
     remainders too small to trade, and ends finished exits.
     """
-    _report_blocking_order(state, instrument)
-    _reject_failed_moves(state, instrument)
+    _alert_if_owner_order_blocks_closing(state, instrument)
+    _reject_failed_replacements(state, instrument)
 
     protective_orders = active_protective_orders(instrument)
     for protective in protective_orders:
         _trigger_if_needed(state, instrument, protective)
-    for order in watched_limit_exits(instrument, state.now):
+    for order in unsent_limit_exits(instrument, state.now):
         instrument.update_level_reached_at(order, order.request.limit_price or ZERO, state.now)
     _resolve_small_lots(state, instrument, protective_orders)
 
@@ -139,7 +139,7 @@ def describe_blocking_order(report: OrderReport) -> str:
     return f"your open order {report.venue_order} ({report.side} {plain(report.quantity)}) blocks new stops and exits"
 
 
-def _report_blocking_order(state: ExecutorState, instrument: TradedInstrument) -> None:
+def _alert_if_owner_order_blocks_closing(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Alert once for each order of the account's owner that blocks the book's stops and exits."""
     blocking = instrument.blocking_owner_order
     if blocking and blocking.venue_order != instrument.alerted_blocking_order_id:
@@ -149,7 +149,7 @@ def _report_blocking_order(state: ExecutorState, instrument: TradedInstrument) -
     instrument.alerted_blocking_order_id = blocking.venue_order if blocking else ""
 
 
-def _reject_failed_moves(state: ExecutorState, instrument: TradedInstrument) -> None:
+def _reject_failed_replacements(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Reject the replacements of stops and take-profits that come too late, or that the venue does not take.
 
     The order that was to be replaced then counts again.

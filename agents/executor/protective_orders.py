@@ -52,7 +52,7 @@ def active_protective_orders(instrument: TradedInstrument) -> list[ProtectiveOrd
     return active
 
 
-def watched_limit_exits(instrument: TradedInstrument, now: int) -> list[RequestedOrder]:
+def unsent_limit_exits(instrument: TradedInstrument, now: int) -> list[RequestedOrder]:
     """Return the limit exits that may trade now and are not at the venue, so that the executor watches their price."""
     exits = (order for order in instrument.orders.values() if order.is_limit_exit and order.is_wanted)
     return [order for order in exits if order.request.place_from <= now and not instrument.placements_of(order)]
@@ -129,7 +129,7 @@ def keeps_stops_without_position(instrument: TradedInstrument) -> bool:
     return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.are_stops_limited_to_book_position
 
 
-def is_stop_irreplaceable(instrument: TradedInstrument) -> bool:
+def is_stop_replacement_blocked(instrument: TradedInstrument) -> bool:
     """Return whether a resting stop must stay, because a suspension or an order of the owner would block a new one."""
     is_blocked = instrument.market.status == "suspended" or instrument.blocking_owner_order is not None
     return is_blocked and any(placement.order.role == "stop" for placement in instrument.working_placements.values())

@@ -123,7 +123,7 @@ def _track_failing_reads(state: ExecutorState, instrument: TradedInstrument, *, 
         instrument.reads_failing_since = 0
     elif instrument.reads_failing_since == 0:  # the venue answers other reads, so it may have dropped this market
         instrument.reads_failing_since = state.now
-        state.recheck_markets()
+        state.schedule_markets_read()
 
 
 def _report_repeated_mismatches(state: ExecutorState, mismatches: Iterable[VenueMismatch]) -> None:
@@ -199,7 +199,7 @@ def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balanc
     is_worth_logging = is_day_old or sets_reference_balance or settles_lost_order or changes_tolerance
 
     is_holding_explained = instrument.unexplained_change == ZERO and instrument.share_count_status != "differs"
-    if is_worth_logging and _is_comparable(instrument) and is_holding_explained:
+    if is_worth_logging and _is_settled_and_reachable(instrument) and is_holding_explained:
         instrument_id = instrument.market.instrument
         log.write_event(
             state,
@@ -212,7 +212,7 @@ def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balanc
         )
 
 
-def _is_comparable(instrument: TradedInstrument) -> bool:
+def _is_settled_and_reachable(instrument: TradedInstrument) -> bool:
     """Return whether the book's position is settled, so that it can be compared with the venue's."""
     is_settled = instrument.is_up_to_date or instrument.first_reconciled_at == 0
     return instrument.is_reachable and not instrument.pending_actions and is_settled
@@ -255,7 +255,7 @@ def _reconcile_position(
     _update_closable_quantity(instrument, shortfall, is_intact=is_intact)
 
     instrument_id = instrument.market.instrument
-    if not _is_comparable(instrument):  # there is no news either way, so what has been reported stands
+    if not _is_settled_and_reachable(instrument):  # there is no news either way, so what has been reported stands
         reported = (mismatch for mismatch in state.confirmed_mismatches if mismatch.instrument == instrument_id)
         yield from (mismatch for mismatch in reported if mismatch.kind == "position")
     elif share_count.suggests_split(instrument):
@@ -342,7 +342,7 @@ def _starting_position_mismatch(instrument: TradedInstrument) -> Iterator[VenueM
     book_holding = instrument.account_holding - instrument.owner_holding
     is_position_wrong = instrument.position not in (ZERO, book_holding)
     is_unexplained = _holds_more_than_declared(instrument) or is_position_wrong
-    if not is_unexplained or not _is_comparable(instrument):
+    if not is_unexplained or not _is_settled_and_reachable(instrument):
         return
 
     # Open orders of the book's prove that it has traded here before, so its log must have lost records.
@@ -385,7 +385,7 @@ def _confirm_shortfall(
 def _comparable_balance(instruments: Iterable[TradedInstrument], holdings: Holdings) -> Decimal | None:
     """Return the account's balance in the quote currency, or None while the book's trades cannot account for it."""
     tradable = [instrument for instrument in instruments if instrument.is_listed_at_venue]
-    if not tradable or not all(map(_is_comparable, tradable)):
+    if not tradable or not all(map(_is_settled_and_reachable, tradable)):
         return None
 
     # The owner's perpetuals move the balance, and brokers settle open positions without a trade that shows it.

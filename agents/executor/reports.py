@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 
 from quorum.agents.executor import log, retries
-from quorum.agents.executor.constants import MAX_LOST_CLOSES, POLL_NS, RECONCILE_NS, URGENT_TRIES
+from quorum.agents.executor.constants import MAX_LOST_CLOSES, MAX_RAPID_RETRIES, POLL_NS, RECONCILE_NS
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Amend, Cancel, Find
 from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement, is_order_of_book
@@ -56,9 +56,9 @@ def schedule_repeat_cancel(state: ExecutorState, command: Cancel | Amend) -> Non
     if isinstance(command, Cancel):
         placement.cancels_sent += 1
 
-    # A cancel that met a rate limit or a busy venue is repeated soon, but only `URGENT_TRIES` times, since venues ban
-    # clients that never relent. Otherwise the wait grows with the time for which the cancel has been pending.
-    is_repeat_urgent = 0 < state.times_throttled(Cancel, client_id) < URGENT_TRIES
+    # A cancel that met a rate limit or a busy venue is repeated soon, but only `MAX_RAPID_RETRIES` times, since venues
+    # ban clients that never relent. Otherwise the wait grows with the time for which the cancel has been pending.
+    is_repeat_urgent = 0 < state.times_throttled(Cancel, client_id) < MAX_RAPID_RETRIES
     repeat_at = state.now if is_repeat_urgent else state.next_poll_at(placement.changed_at)
     placement.next_cancel_at = max(repeat_at, state.global_backoff.until) + NS_PER_S
 
@@ -115,7 +115,7 @@ def _record_missing(state: ExecutorState, instrument: TradedInstrument, placemen
     # that the stop can be placed again. There is no need for that if the venue lets the two overlap safely.
     can_stop_rest_beside = order.is_triggered and instrument.is_duplicate_stop_harmless
     if order.undelivered_tries >= MAX_LOST_CLOSES and not can_stop_rest_beside:
-        retries.let_stop_return(instrument, placement, state.now + RECONCILE_NS)
+        retries.delay_close_to_restore_stop(instrument, placement, state.now + RECONCILE_NS)
     placement.next_lookup_at = NEVER
     _recheck_position(state, instrument)
 

@@ -5,7 +5,7 @@ by a fault of its own. While it waits, the stop that was canceled to make room f
 """
 
 from quorum.agents.executor import auctions, log
-from quorum.agents.executor.constants import FAST_POLL_NS, MAX_FAILURES, POLL_NS, RECONCILE_NS, URGENT_TRIES
+from quorum.agents.executor.constants import FAST_POLL_NS, MAX_FAILURES, MAX_RAPID_RETRIES, POLL_NS, RECONCILE_NS
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Place
 from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement
@@ -15,7 +15,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
 from quorum.schemas.venue import OrderReport, Refusal
 
-INSISTENT_TRIES = 20
+MAX_TRIES_WITHOUT_STOP = 20
 """After this many tries, a closing order lets the stop return after all, unless reads meet a rate limit too."""
 
 
@@ -40,7 +40,7 @@ def record_rejection(
         return
 
     if rejection.kind == "invalid":  # the trading filters may have changed
-        state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
+        state.schedule_markets_read(min(order.failures * POLL_NS, RECONCILE_NS))
     elif rejection.kind == "funds":  # the account may have lost some of the position
         state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
@@ -86,15 +86,15 @@ def _on_busy_venue(state: ExecutorState, instrument: TradedInstrument, placement
     """
     order = placement.order
     if order.undelivered_tries == MAX_FAILURES:  # check once whether the venue has suspended the market
-        state.recheck_markets(POLL_NS)
+        state.schedule_markets_read(POLL_NS)
 
     are_reads_throttled = state.now < state.shared_rate_limit_until
-    max_tries_without_stop = URGENT_TRIES if are_reads_throttled else INSISTENT_TRIES
+    max_tries_without_stop = MAX_RAPID_RETRIES if are_reads_throttled else MAX_TRIES_WITHOUT_STOP
     within_ns = 2 * POLL_NS if are_reads_throttled else POLL_NS
     was_stop_throttled = _was_stop_throttled(state, instrument, order, within_ns)
 
     if order.undelivered_tries > max_tries_without_stop or not was_stop_throttled:
-        let_stop_return(instrument, placement, state.now + min(order.undelivered_tries * NS_PER_S, POLL_NS))
+        delay_close_to_restore_stop(instrument, placement, state.now + min(order.undelivered_tries * NS_PER_S, POLL_NS))
 
 
 def _was_stop_throttled(
@@ -160,7 +160,7 @@ def schedule_retry_after_end(
         _delay_retry(placement, state.now + POLL_NS)  # the executor has ended an immediate-or-cancel order itself
 
 
-def let_stop_return(instrument: TradedInstrument, placement: TrackedPlacement, until: int) -> None:
+def delay_close_to_restore_stop(instrument: TradedInstrument, placement: TrackedPlacement, until: int) -> None:
     """Delay a closing order's next try until `until`, so that the stop that was canceled for it is placed again.
 
     Nothing is delayed where the stop would gain nothing by it.
@@ -186,7 +186,7 @@ def count_failure(state: ExecutorState, placement: TrackedPlacement) -> None:
         order.failures += 1
 
     # For the same reason a stop is the only protection during such an outage, so its first retries come fast.
-    wait_s = 1 if is_log_down and order.failures < URGENT_TRIES else max(order.failures, 1)
+    wait_s = 1 if is_log_down and order.failures < MAX_RAPID_RETRIES else max(order.failures, 1)
     _delay_retry(placement, state.now + min(wait_s * NS_PER_S, POLL_NS))
 
 

@@ -37,10 +37,14 @@ def suggests_split(instrument: TradedInstrument) -> bool:
 
     lacks_shares = backed_quantity(instrument.position, instrument.account_holding) < abs(instrument.position)
     unexplained_change = instrument.account_holding - instrument.owner_holding - instrument.position
-    return lacks_shares or abs(unexplained_change) > instrument.split_suspicion_threshold or _has_split_stop(instrument)
+    return (
+        lacks_shares
+        or abs(unexplained_change) > instrument.split_suspicion_threshold
+        or _has_broker_adjusted_stop_for_split(instrument)
+    )
 
 
-def _has_split_stop(instrument: TradedInstrument) -> bool:
+def _has_broker_adjusted_stop_for_split(instrument: TradedInstrument) -> bool:
     """Return whether the broker has restated a stop as for a split: another quantity and trigger, of the same value.
 
     This can show a split before the new shares are in the account.
@@ -101,14 +105,16 @@ def blocks_orders(state: ExecutorState, instrument: TradedInstrument) -> bool:
         return False
     if instrument.share_count_status == "differs":
         # Until a split is certain, a trade that has not been read may explain the difference.
-        is_certain = confirmed_mismatch(state, instrument) is not None or _has_split_stop(instrument)
+        is_certain = confirmed_share_mismatch(state, instrument) is not None or _has_broker_adjusted_stop_for_split(
+            instrument
+        )
         return is_certain or not state.keeps_failing(ReadTrades, instrument.market.instrument)
 
     needs_count = instrument.share_count_status == "due" and instrument.position != ZERO
     return needs_count and not state.keeps_failing(ReadHoldings, "")
 
 
-def confirmed_mismatch(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatch | None:
+def confirmed_share_mismatch(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatch | None:
     """Return the share-count mismatch that halts an instrument, or None until two reconciliations have confirmed it."""
     if instrument.share_count_status != "differs":
         return None
@@ -123,7 +129,7 @@ def update_halted_orders(state: ExecutorState, instrument: TradedInstrument) -> 
 
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
     """
-    if confirmed_mismatch(state, instrument) is None:
+    if confirmed_share_mismatch(state, instrument) is None:
         return
 
     for order in list(instrument.orders.values()):
@@ -138,7 +144,7 @@ def update_halted_orders(state: ExecutorState, instrument: TradedInstrument) -> 
 
 def calls_while_blocked(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait."""
-    is_halted = confirmed_mismatch(state, instrument) is not None
+    is_halted = confirmed_share_mismatch(state, instrument) is not None
 
     # If the shares are gone, a stop could only open a new position, unless the venue prevents that.
     are_shares_gone = is_halted and backed_quantity(instrument.position, instrument.account_holding) == ZERO

@@ -34,11 +34,11 @@ class VenueMismatch(Struct, frozen=True):
 class VenueInventory(Struct, frozen=True):
     """Descriptions of the holdings and open orders seen at the venue, divided into the book's and other people's."""
 
-    at: int = 0
+    read_at: int = 0
     """The first of its reads was due at this time."""
-    of_book: tuple[str, ...] = ()
+    book_positions_and_orders: tuple[str, ...] = ()
     """These are or may be the book's."""
-    of_others: tuple[str, ...] = ()
+    other_positions_and_orders: tuple[str, ...] = ()
 
 
 class CallBackoff(Struct):
@@ -139,7 +139,7 @@ class ExecutorState(Struct):
         backoff = self.backoffs.get((command_type, subject_id))
         return backoff.failures if backoff and backoff.throttled_since != 0 else 0
 
-    def recheck_markets(self, after_ns: int = 0) -> None:
+    def schedule_markets_read(self, after_ns: int = 0) -> None:
         """Schedule a new fetch of the venue's lot sizes, ticks and minimums, at most `after_ns` after the last one."""
         self.markets_recheck_at = min(self.markets_recheck_at, self.markets_read_at + after_ns)
 

@@ -18,7 +18,7 @@ from quorum.agents.executor.overlap import (
     reserves_position,
     unreserved_quantity,
 )
-from quorum.agents.executor.protective_orders import ProtectiveOrder, is_stop_irreplaceable, tradable_quantity
+from quorum.agents.executor.protective_orders import ProtectiveOrder, is_stop_replacement_blocked, tradable_quantity
 from quorum.agents.executor.state import ExecutorState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, floor_to_step, total
@@ -43,7 +43,7 @@ def resting_stop_calls(
     """
     market = instrument.market
     slices, replaced, lost = _slices_of(instrument, stop.order)
-    yield from _repair_calls(instrument, stop, state.now)
+    yield from _resend_lost_and_cancel_mispriced(instrument, stop, state.now)
 
     uncovered = stop.quantity - total(placement.remaining for placement in slices)  # negative if too much rests
     if uncovered >= ZERO:
@@ -137,7 +137,7 @@ def _resize_smallest_slice(
     # An excess is always removed. But a cancel leaves a slice's quantity unprotected for a moment, so it is enlarged
     # only for a notable gain, and only if the venue would take a new stop.
     is_notable_gain = new_quantity >= smallest.remaining * (1 + MIN_GROWTH)
-    if change >= ZERO and (not is_notable_gain or is_stop_irreplaceable(instrument)):
+    if change >= ZERO and (not is_notable_gain or is_stop_replacement_blocked(instrument)):
         return
 
     # An amendment takes effect at once, so it must not make the closing orders add up to more than the position.
@@ -174,7 +174,9 @@ def _repeat_lost_stop_at(lost: list[TrackedPlacement]) -> int:
     return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S
 
 
-def _repair_calls(instrument: TradedInstrument, stop: ProtectiveOrder, now: int) -> Iterator[VenueCall]:
+def _resend_lost_and_cancel_mispriced(
+    instrument: TradedInstrument, stop: ProtectiveOrder, now: int
+) -> Iterator[VenueCall]:
     """Yield the calls that resend a stop's placements which may be lost, and cancel those at the wrong price.
 
     A stop that was attached to its entry got its trigger before the fill price was known, so that trigger may be wrong.

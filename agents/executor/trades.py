@@ -240,7 +240,7 @@ def track_attached_stop(
     # ended stops are remembered for that.
     if not stop.is_ended or stop.request.id in instrument.ended_stops:
         planned = PlannedOrder(stop, "stop", quantity, trigger_price=entry.params.stop_price)
-        log.start_placement(state, planned, client_id, state.now)
+        log.record_placement(state, planned, client_id, state.now)
 
 
 def _book_unmatched_trade(

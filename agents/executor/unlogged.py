@@ -78,7 +78,7 @@ def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Seq
     for instrument in copy.instruments.values():
         instrument.has_someone_else_acted = False  # only what others do from now on makes the copy leave stops alone
         instrument.final_search_at_by_stop = {}  # a search for stops that have ended would hold up the new ones
-    start_search(copy, sent)
+    schedule_search_for_unlogged_stops(copy, sent)
     return copy
 
 
@@ -133,7 +133,7 @@ def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     if is_closing and state.now <= state.log_outage_since + SEND_WITHIN_NS:
         return
 
-    protection.keep_last_stops(instrument)
+    protection.defer_cancels_of_last_stops(instrument)
     for protective in active_protective_orders(instrument):
         if protective.order.role == "stop":
             yield from _calls_for_stop(state, instrument, protective, is_closing=is_closing)
@@ -177,7 +177,7 @@ def _calls_for_stop(
     for call in stop_slices.resting_stop_calls(state, instrument, protective, []):
         is_added_by_entrys_executor = call.priority is Priority.PROTECT and series == stop.unlogged_series()
         if is_duplicate_harmless or is_added_by_entrys_executor:
-            pending_read = _read_before_change(instrument, state.answer_number)
+            pending_read = _next_check_for_other_executor(instrument, state.answer_number)
             yield call._replace(payload=pending_read or call.payload)
 
 
@@ -193,7 +193,7 @@ def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: Request
         instrument.use_up_unlogged_id(book, current)
 
 
-def _read_before_change(instrument: TradedInstrument, latest_answer_number: int) -> Command | None:
+def _next_check_for_other_executor(instrument: TradedInstrument, latest_answer_number: int) -> Command | None:
     """Return the next read that must precede a change of stops without the log, or None if the change may go ahead.
 
     The venue's answers are numbered. The last two must be the open orders and then the trades, because these reveal
@@ -210,7 +210,7 @@ def _read_before_change(instrument: TradedInstrument, latest_answer_number: int)
 # Finding them
 
 
-def start_search(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
+def schedule_search_for_unlogged_stops(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
     """Schedule a search of the venue for orders that were sent but never logged.
 
     `sent` has the commands that this process has itself given without the log.
@@ -228,7 +228,7 @@ def start_search(state: ExecutorState, sent: Sequence[Command] = ()) -> None:
         instrument.next_orders_read_at = 0
 
 
-def advance_final_searches(instrument: TradedInstrument, now: int) -> None:
+def schedule_searches_for_ended_stops(instrument: TradedInstrument, now: int) -> None:
     """Start the last search at the venue for each ended stop when that is due, and drop the finished searches.
 
     An earlier executor may have sent such a stop during an outage of the log. If it arrives late, it would close the
@@ -244,7 +244,7 @@ def advance_final_searches(instrument: TradedInstrument, now: int) -> None:
             del instrument.final_search_at_by_stop[stop]
 
 
-def search_commands(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
+def queries_for_unlogged_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
     """Yield the venue queries that look for stops placed during an outage of the log, by trying each next client id."""
     # The list of open orders comes first, because its ids show how far to search.
     is_list_outdated = instrument.next_orders_read_at == 0  # 0 asks for a read at once
@@ -252,7 +252,7 @@ def search_commands(state: ExecutorState, instrument: TradedInstrument) -> Itera
     if is_list_outdated and is_log_writable and instrument.stops_to_search_for():
         yield ReadOrders(instrument.market.instrument)
 
-    for client_id, stop in _stops_by_next_id(state.book, instrument).items():
+    for client_id, stop in _sought_stops_by_id_to_look_up(state.book, instrument).items():
         request = stop.request
         yield Find(
             Placement(
@@ -278,7 +278,7 @@ def search_starts_at(state: ExecutorState, instrument: TradedInstrument) -> int:
     return state.started_at + SEND_WITHIN_NS if has_inherited_stop else 0
 
 
-def _stops_by_next_id(book: str, instrument: TradedInstrument) -> dict[str, RequestedOrder]:
+def _sought_stops_by_id_to_look_up(book: str, instrument: TradedInstrument) -> dict[str, RequestedOrder]:
     """Return the stops that are searched for, by the client order ids that are to be looked up next."""
     stops = instrument.stops_to_search_for()
     return {stop.next_unlogged_id(book, series): stop for stop in stops for series in stop.series_to_search}
@@ -303,12 +303,12 @@ def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | Non
     If the lookup was a search for a stop from an outage of the log, that stop is logged first, so that it is tracked.
     """
     instrument = state.instruments[params.instrument]
-    stop = _stops_by_next_id(state.book, instrument).get(params.id)
+    stop = _sought_stops_by_id_to_look_up(state.book, instrument).get(params.id)
     if stop:
         # A search has to guess the stop's quantity and price, unless this process has sent it.
         sent_params = instrument.stops_sent_without_log.pop(params.id, None)
         params = sent_params or params
-        _advance_search(state, instrument, stop, params, report, was_sent_by_us=sent_params is not None)
+        _log_found_stop_or_end_search(state, instrument, stop, params, report, was_sent_by_us=sent_params is not None)
 
         # A stop that the venue lists as rejected has used up its id, so it must not be dropped as if it never existed.
         if report is not None and report.status == "rejected":
@@ -318,7 +318,7 @@ def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | Non
         reports.on_lookup(state, params, report)
 
 
-def _advance_search(
+def _log_found_stop_or_end_search(
     state: ExecutorState,
     instrument: TradedInstrument,
     stop: RequestedOrder,
@@ -377,7 +377,7 @@ def _log_unlogged_stop(
     """Log a stop that was placed during an outage of the log as if it were being sent now, and return its placement."""
     quantity = report.quantity if report and report.quantity else params.quantity
     planned = PlannedOrder(stop, "stop", quantity, trigger_price=params.trigger_price)
-    log.start_placement(state, planned, params.id, params.send_by)
+    log.record_placement(state, planned, params.id, params.send_by)
     return instrument.working_placements[params.id]
 
 
@@ -404,7 +404,7 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orde
 
     # A stop that is in the list needs no lookup of its own. The ids of a series sort by their number.
     for report in sorted(instrument.orders_missing_from_log or (), key=lambda report: report.id):
-        for command in list(search_commands(state, instrument)):
+        for command in list(queries_for_unlogged_stops(state, instrument)):
             if isinstance(command, Find) and command.placement.id == report.id:
                 on_lookup(state, command.placement, report)
 
@@ -425,10 +425,10 @@ def _adopt_unexpected_stop(state: ExecutorState, instrument: TradedInstrument, r
         if stop.matches_unlogged_id(report.id):
             trigger_price = report.trigger_price or _best_known_trigger(instrument, stop)
             planned = PlannedOrder(stop, "stop", report.quantity, trigger_price=trigger_price)
-            log.start_placement(state, planned, report.id, stop.request.observed_at)
+            log.record_placement(state, planned, report.id, stop.request.observed_at)
 
 
-def must_wait_for_search(state: ExecutorState, instrument: TradedInstrument) -> bool:
+def must_wait_for_unlogged_stops(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether orders must stay unchanged while stops from an outage of the log are still being searched for.
 
     Acting earlier could place a stop twice, or cancel one before its fill is booked.
@@ -436,7 +436,7 @@ def must_wait_for_search(state: ExecutorState, instrument: TradedInstrument) -> 
     # A lookup that keeps failing is not waited for. But at a broker (`has_fence`) a duplicate stop could open a
     # position, so there a recent list of open orders must take the lookup's place.
     lacks_recent_list = instrument.market.has_fence and instrument.next_orders_read_at <= state.now
-    client_ids = _stops_by_next_id(state.book, instrument)
+    client_ids = _sought_stops_by_id_to_look_up(state.book, instrument)
     if any(lacks_recent_list or not state.keeps_failing(Find, client_id) for client_id in client_ids):
         return True
 

@@ -84,7 +84,7 @@ class Standby(WorkerService):
             self._state_copy = None
             self.unsent = ()
             if changes:  # the driver must find out at the venue what became of them
-                unlogged.start_search(state, changes)
+                unlogged.schedule_search_for_unlogged_stops(state, changes)
             yield bool(changes)
 
             # If the driver is not back in time, it is held up by the log.

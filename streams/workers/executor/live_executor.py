@@ -330,7 +330,7 @@ class Executing(WorkerService):
 
                 # The report is a heartbeat, which is sent early if it has news.
                 problem = _problem_of(driver) or driver.state.entry_ban
-                has_news = problem != self._problem or driver.state.inventory.at != self._reported_inventory_at
+                has_news = problem != self._problem or driver.state.inventory.read_at != self._reported_inventory_at
                 if self._report_age_s() >= REPORT_S or has_news:
                     self._report(fenced_log, problem, driver)
                     RECONCILED.labels(book, self._venue_name).set(driver.state.reconciled_at / NS_PER_S)
@@ -398,11 +398,11 @@ class Executing(WorkerService):
             # `left` is what the venue still has of the book's holdings and orders, and `others` what is the owner's.
             inventory = driver.state.inventory
             fields |= {
-                "counted_at": inventory.at,
-                "left": _join_within_limit(inventory.of_book),
-                "others": _join_within_limit(inventory.of_others),
+                "counted_at": inventory.read_at,
+                "left": _join_within_limit(inventory.book_positions_and_orders),
+                "others": _join_within_limit(inventory.other_positions_and_orders),
             }
-            self._reported_inventory_at = inventory.at
+            self._reported_inventory_at = inventory.read_at
         if driver and problem:
             fields |= {
                 "has_difference": problem == _difference_of(driver),
@@ -479,7 +479,7 @@ def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
     for instrument_id, instrument in state.instruments.items():
-        if share_change := share_count.confirmed_mismatch(state, instrument):
+        if share_change := share_count.confirmed_share_mismatch(state, instrument):
             return f"{instrument_id}: {share_change.text}; see docs/runbook.md#changed-shares"
 
     for difference in state.rounds_by_mismatch:

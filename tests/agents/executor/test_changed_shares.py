@@ -91,7 +91,7 @@ class Stock(World):
         self.driver.submit(Kill(at))
         self.tell(KillSwitchPulled, "book", operator="ann")
         self.run(15)
-        assert self.driver.state.inventory.at >= at
+        assert self.driver.state.inventory.read_at >= at
         return self.driver.state.inventory
 
 
@@ -128,7 +128,11 @@ def test_nothing_changes_at_the_venue_and_a_kill_names_it(
     case.restart()
     left = case.kill()
     assert (case.at_venue(), len(case.engine.orders), case.position()) == ((held, stops), orders, shares)
-    assert (left.of_book[0], len(left.of_book), left.of_others) == (f"{held} {AAA}", 1 + len(stops), ())
+    assert (
+        left.book_positions_and_orders[0],
+        len(left.book_positions_and_orders),
+        left.other_positions_and_orders,
+    ) == (f"{held} {AAA}", 1 + len(stops), ())
 
 
 @every_broker
@@ -139,7 +143,7 @@ def test_an_exit_on_the_first_new_price_waits_and_then_sells_all_the_shares(brok
     case.run(30, 2)
     assert case.at_venue() == (40, [(40, D("22.5"))])
     case.book_late("4")
-    assert (case.at_venue(), case.position(), case.kill().of_book) == ((0, []), 0, ())
+    assert (case.at_venue(), case.position(), case.kill().book_positions_and_orders) == ((0, []), 0, ())
 
 
 @all_pairs(
@@ -179,7 +183,11 @@ def test_a_listed_split_restates_the_stop_even_after_the_halt(
     assert (case.position(), case.at_venue()) == (new_shares, (held, [(abs(new_shares), D(trigger))]))
     assert (case.problem(), len(case.written(DifferenceFound))) == ("", is_late)
     left = case.kill()
-    assert (case.at_venue(), left.of_book, bool(left.of_others)) == ((held - new_shares, []), (), held != new_shares)
+    assert (case.at_venue(), left.book_positions_and_orders, bool(left.other_positions_and_orders)) == (
+        (held - new_shares, []),
+        (),
+        held != new_shares,
+    )
 
 
 @every_broker
@@ -219,7 +227,7 @@ def test_after_a_write_off_the_shares_are_the_owners_and_the_book_trades_again()
     case.write_off(price=100)
     case.run(4)
     left = case.kill()
-    assert (case.position(), left.of_book, left.of_others) == (0, (), (f"40 {AAA}",))
+    assert (case.position(), left.book_positions_and_orders, left.other_positions_and_orders) == (0, (), (f"40 {AAA}",))
     case.tell(BookResumed, "book", operator="ann")
     case.want("long", max_quantity=D(5), stop_price=20.0)
     case.run(90, 2)
@@ -234,10 +242,14 @@ def test_the_shares_that_an_unadjusted_stop_leaves_do_not_become_the_owners(is_d
         if is_down:
             case.restart()
         case.run(70, 2)
-    assert (case.position(), case.kill().of_book, case.written(OtherHoldingChanged)) == (0, (f"30 {AAA}",), [])
+    assert (case.position(), case.kill().book_positions_and_orders, case.written(OtherHoldingChanged)) == (
+        0,
+        (f"30 {AAA}",),
+        [],
+    )
     case.engine.trade_manually(AAA, "sell", D(30))
     case.run(30, 2)
-    assert (case.kill().of_book, case.problem()) == ((), "")
+    assert (case.kill().book_positions_and_orders, case.problem()) == ((), "")
 
 
 @pytest.mark.parametrize("stop", ["adjusted", "replaced"])
@@ -267,7 +279,7 @@ def test_other_instruments_trade_on_unless_equity_may_be_overstated(ratio: str, 
 def test_a_holding_that_vanishes_keeps_its_stop(owners: int) -> None:
     case = Stock(owners=owners)
     case.engine.account.positions[AAA].quantity = D(0)
-    assert len(case.kill().of_book) == 1
+    assert len(case.kill().book_positions_and_orders) == 1
     assert (case.at_venue(), "holds 10, the venue 0" in case.problem()) == ((0, [(10, 90)]), True)
 
 
@@ -285,7 +297,7 @@ def test_a_split_of_the_owners_shares_alone_halts_nothing() -> None:
     case.split("4")
     case.restart()
     case.run(30, 2)
-    assert (case.written(DifferenceFound), case.kill().of_others) == ([], (f"20 {AAA}",))
+    assert (case.written(DifferenceFound), case.kill().other_positions_and_orders) == ([], (f"20 {AAA}",))
 
 
 def test_holdings_that_cannot_be_read_hold_up_no_exit() -> None:

@@ -265,7 +265,7 @@ class KafkaTail:
         bounds = bounds_of(self._kafka, _partitions_to_read(self._kafka, self._topic, self._book))
         stalled_s = 0.0
         while any(self._next_offsets.get(partition_id, 0) < end for partition_id, (_, end) in bounds.items()):
-            offsets_before = self._next_offsets
+            offsets_before = self._next_offsets  # `poll` replaces this dict with a new one
             yield self.poll(POLL_S)
 
             stalled_s = stalled_s + POLL_S if self._next_offsets == offsets_before else 0.0

@@ -59,7 +59,7 @@ def books_folder() -> Path:
     return user_path("QUORUM_PAPER_DIR", "STATE", "paper")
 
 
-def remember_books_folder() -> None:
+def add_books_folder_to_user_index() -> None:
     """Note where QUORUM_PAPER_DIR points, so that a shell without the variable finds the books there too."""
     folder = books_folder().resolve()
     if folder == _in_home("STATE", "paper").resolve():

@@ -101,7 +101,7 @@ class WindowService(FaustService):
         windows: Callable[[], Windows] | None = None,
     ) -> None:
         """`start` is where the role begins on its first run. `windows` replaces the role's usual time windows."""
-        group = f"{role}-positions"
+        group = f"{role}-positions"  # the consumer group; its "positions" are Kafka offsets
         if role == "bars":
             handler = build_bars.make_handler(kafka, group=group, start=start, windows=windows)
             create = partial(create_app, kafka, group, worker=worker, bars=handler)

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from quorum.agents.policy.setting_changes import account_names, sharing_refusal
-from quorum.files.user_folders import KafkaNote, books_folder, kafka_notes, remember_books_folder
+from quorum.files.user_folders import KafkaNote, add_books_folder_to_user_index, books_folder, kafka_notes
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.streams.event_log import EventLog
@@ -40,13 +40,14 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
         if isinstance(event_log, EmbeddedLog):
             _refuse_book_of_kafka(book)
         else:
-            _refuse_second_copy(book.name)
+            _refuse_book_of_sqlite(book.name)
 
 
 def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
     """If `event_log` is on Kafka, leave a note on this machine that these books run there, and in which accounts.
 
-    A later start on a SQLite log reads the notes, so that it does not take one of these names or accounts.
+    A later start on a SQLite log reads the notes, so that it does not take one of these names or accounts. Their
+    folder is added to the user's index of book folders, so that a shell with another folder setting finds them too.
     """
     if isinstance(event_log, EmbeddedLog):
         return
@@ -54,7 +55,7 @@ def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
         with suppress(OSError):  # a read-only folder can get no SQLite log either
             books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
             KafkaNote(books_folder() / f"{book.name}.kafka", event_log.address, frozenset(account_names(book))).write()
-            remember_books_folder()
+            add_books_folder_to_user_index()
 
 
 def release_accounts(event_log: EventLog, name: str) -> None:
@@ -94,7 +95,7 @@ def _refuse_book_of_kafka(book: Book) -> None:
             )
 
 
-def _refuse_second_copy(name: str) -> None:
+def _refuse_book_of_sqlite(name: str) -> None:
     """Raise BookError if a SQLite log has this name. On Kafka, the book would start without its positions."""
     embedded = EmbeddedLog.of(name)
     if embedded.store.exists:

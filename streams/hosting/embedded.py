@@ -11,7 +11,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
-from quorum.files.user_folders import remember_books_folder
+from quorum.files.user_folders import add_books_folder_to_user_index
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged
@@ -44,10 +44,10 @@ class EmbeddedProcess(Process):
         Raises QuorumError if another process runs the book.
         """
         if not self._store.exists:
-            self.existing_log = None
+            self.log_found_at_start = None  # a first run: `run` will create the log
             return 0
         self.opened.enter_context(self._store.owned())
-        take_waiting_changes(self.event_log)
+        apply_settings_sent_while_down(self.event_log)
         self.registry.load()
         last_progress = self._store.last(PROGRESS)
         return self._store.event(last_progress).seq if last_progress else 0
@@ -99,18 +99,18 @@ class EmbeddedProcess(Process):
     def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:
         """Start the desk, call `prepare`, and run the services within `display` until a signal comes."""
         # `resume` has locked a log that existed. A new one is created and locked only now.
-        with self.serving() as stopping, nullcontext() if self.existing_log else self._store.owned():
-            remember_books_folder()
+        with self.serving() as stopping, nullcontext() if self.log_found_at_start else self._store.owned():
+            add_books_folder_to_user_index()  # so that commands in other shells find this book
             worker = EmbeddedWorker(self.event_log, self.registry, self.health, self._clock)
             with worker.deciding(stopping):
                 for preparation in prepare:
                     preparation()
                 with display:
                     worker.run(self.services, stopping)
-        self.registry.load()
+        self.registry.load()  # the caller reads from it whether the book has retired meanwhile
 
 
-def take_waiting_changes(event_log: EmbeddedLog) -> None:
+def apply_settings_sent_while_down(event_log: EmbeddedLog) -> None:
     """Process the changes to settings and limits that were sent while the book was not running.
 
     This must happen before edits of the book's file are applied and before executors start.

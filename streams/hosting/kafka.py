@@ -47,7 +47,7 @@ class KafkaProcess(Process):
         self.kafka = kafka_from()
         self.worker = worker
         super().__init__(KafkaLog(self.kafka), worker or default_name, port, host, [self.kafka.password, *secrets])
-        self.acts_as: list[KafkaRole] = []
+        self.kafka_roles_needed: list[KafkaRole] = []
         """The Kafka roles whose rights its services need."""
         self._executors: dict[str, Callable[[threading.Event], None]] = {}
 
@@ -90,13 +90,13 @@ class KafkaProcess(Process):
         from quorum.streams.hosting.worker_process import Worker, spread
 
         admin.create_topics(self.kafka)
-        if not books:  # with books, `starts` has already checked the topics
+        if not books:  # with books, the topics were checked when their start was planned, in `self.starts`
             topic_check.refuse_first_start(self.kafka)
         for preparation in prepare:
             preparation()
 
         with self, self.serving() as stopping:
-            kafka_roles = list(dict.fromkeys([*roles, *self.acts_as]))
+            kafka_roles = list(dict.fromkeys([*roles, *self.kafka_roles_needed]))
             if not await_rights(self.kafka, kafka_roles, self.health, stopping):
                 return  # stopped while it waited
 
@@ -109,9 +109,9 @@ class KafkaProcess(Process):
             for child_roles, name_suffix in children:
                 self._add_child_process(child_roles, name_suffix, options)
 
-            options |= {"name": self.worker, "extra_roles": self.services}
+            options |= {"name": self.worker, "extra_services": self.services}
             freeze()  # or a garbage collection that scans all modules would stop every role for over 100 ms
-            with self._executing(stopping):
+            with self._running_venue_executors(stopping):
                 Worker(self.kafka, self.registry, main_roles, self.health, **options).run(stopping)
 
     def _useful_process_count(self, roles: Sequence[Role], starting_books: Sequence[Book]) -> int:
@@ -159,11 +159,11 @@ class KafkaProcess(Process):
             if await_venue(check_safety, self.health, stop):
                 VenueExecutor(self.kafka, book, name, venue, self.health, clock, secret).run(stop)
 
-        self.acts_as.append("venue")
+        self.kafka_roles_needed.append("venue")
         self._executors[f"{book.name}@{name}"] = execute
 
     @contextmanager
-    def _executing(self, stopping: threading.Event) -> Iterator[None]:
+    def _running_venue_executors(self, stopping: threading.Event) -> Iterator[None]:
         """Run the executors of real accounts during the block. A failure sets `stopping`, and is raised at the end.
 
         An executor that another worker has replaced just ends. If it restarted, the two would take the account from
@@ -207,7 +207,7 @@ class KafkaProcess(Process):
             """Return whether the wait is over: Kafka has answered, or the process is stopping."""
             try:
                 admin.create_topics(self.kafka)
-                await_rights(self.kafka, self.acts_as, self.health, stopping)
+                await_rights(self.kafka, self.kafka_roles_needed, self.health, stopping)
             except KafkaError as error:  # no failure of this process: the worker must stay healthy to report it
                 getLogger("quorum.alerts").warning("waiting for Kafka", extra={"error": str(error)})
                 return stopping.wait(PROBE_S)
@@ -222,7 +222,7 @@ class KafkaProcess(Process):
 
         self.services["alerts"] = build_when_kafka_is_up
         with self.serving() as stopping:
-            Worker(self.kafka, self.registry, (), self.health, extra_roles=self.services).run(stopping)
+            Worker(self.kafka, self.registry, (), self.health, extra_services=self.services).run(stopping)
 
     def add_alerts(self, path: Path) -> None:
         """Add the services that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
@@ -230,7 +230,7 @@ class KafkaProcess(Process):
 
         dispatch = self.load_dispatch(path)
         # A chat bot sends the user's replies as commands, which takes an operator's rights.
-        self.acts_as += ["alerts", "operator"] if dispatch.routes.bots else ["alerts"]
+        self.kafka_roles_needed += ["alerts", "operator"] if dispatch.routes.bots else ["alerts"]
 
         # The sentinel reports an outage of Kafka itself, which no event on Kafka could.
         sentinel = kafka_sentinel(self.kafka, dispatch)
@@ -247,7 +247,9 @@ class KafkaProcess(Process):
         topics = [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
 
         # The feeds also send each book the price history that warms it up, which takes an operator's rights.
-        self.acts_as += ["operator", *feed_roles(topics)]
+        self.kafka_roles_needed += ["operator", *feed_roles(topics)]
+
+        # The feeds follow changes to the books' settings, so the registry must keep reading those, as a service.
         self.services["registry"] = lambda: self.registry
 
     def add_archiver(self, lake: str, every_s: float, topics: tuple[str, ...] = ()) -> None:
@@ -255,7 +257,7 @@ class KafkaProcess(Process):
         from quorum.connectors.store.opening import open_store
         from quorum.lake.archiving.archiver import Archiver
 
-        self.acts_as.append("archiver")
+        self.kafka_roles_needed.append("archiver")
         self.services["archiver"] = lambda: Archiver(
             self.kafka, open_store(lake), health=self.health, topics=topics, every_s=every_s, worker=self.worker
         )
@@ -272,7 +274,7 @@ class KafkaProcess(Process):
             from quorum.connectors.models.comprehend import Comprehend
 
             windows = partial(comprehend_windows, self.kafka, Comprehend(), per_day_usd)
-        self.acts_as.append(role)
+        self.kafka_roles_needed.append(role)
         self.services[role] = lambda: WindowService(self.kafka, role, worker=self.worker, start=start, windows=windows)
 
 
@@ -283,7 +285,7 @@ def feed_process(name: str, settings: Kind, worker: str, port: int, host: str) -
 
     feed = open_feed(name, settings)
     process = KafkaProcess(worker, f"feed-{name}", port, host, secrets_of(settings))
-    process.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
+    process.kafka_roles_needed += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
     process.services[f"feed {name}"] = lambda: FeedRunner(
         process.event_log, name, feed, process.health, stale_s=settings.stale_s
     )

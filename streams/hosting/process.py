@@ -46,7 +46,7 @@ class Process:
         """The connections and files to close at the end."""
         self.services: dict[str, Callable[[], WorkerService]] = {}
         """Factories of the services to run besides the roles, by name."""
-        self.existing_log: EventLog | None = event_log
+        self.log_found_at_start: EventLog | None = event_log
         """The log, or None if it did not exist at the start."""
 
     def __enter__(self) -> Self:

@@ -44,7 +44,7 @@ BUSIEST: tuple[tuple[Role, ...], ...] = (("desk",), ("sequencer", "strategy"), (
 """The order in which roles get a separate process. The gateway gets none: it mostly waits."""
 BOOKS_PER_DESK = 50
 """Number of books for which a further desk is worth its memory."""
-STRATEGIES_END_S = 5.0
+STRATEGIES_STOP_TIMEOUT_S = 5.0
 """Seconds for strategies to save their states. A failed sequencer waits no longer before it starts again."""
 log = getLogger("quorum.worker")
 
@@ -122,32 +122,33 @@ class Worker:
         *,
         name: str = "",
         start: Literal["earliest", "latest"] = "latest",
-        extra_roles: Mapping[str, Callable[[], WorkerService]] | None = None,
+        extra_services: Mapping[str, Callable[[], WorkerService]] | None = None,
         may_idle: bool = False,
     ) -> None:
         """Create a worker; nothing runs yet.
 
-        With a fixed `name`, the worker keeps its partitions across a restart. `extra_roles` maps further roles to their
-        factories. A desk that `may_idle`, as one of several, is ready even if other desks have all partitions.
+        With a fixed `name`, the worker keeps its partitions across a restart. `start` is where inputs are read from if
+        no offset is saved. `extra_services` maps the names of further services to their factories. With `may_idle`, the
+        desk role is one of several, and is ready even if the other workers have all partitions.
         """
         self._kafka = kafka
         self._registry = registry
         self._roles = list(roles)
         self._health = health
         self._name = name
-        self._start = start
-        self._extra_roles = dict(extra_roles or {})
-        self._desk: DeskService | None = None
+        self._start_without_offset = start
+        self._extra_services = dict(extra_services or {})
+        self._desk_service: DeskService | None = None
         self._may_idle = may_idle
         self._clock = SteadyClock()
-        self._pace = Pace()
-        self._readers = Readers()
+        self._transaction_schedule = Pace()
+        self._shared_input_readers = Readers()
         self._commands = CommandWatch(kafka)
         health.probe("clock", self._clock.reason)
 
     def run(self, stopping: threading.Event) -> None:
         """Run until `stopping` is set. Call this from the main thread if the desk is one of the roles."""
-        log.info("started", extra={"roles": [*self._roles, *self._extra_roles]})
+        log.info("started", extra={"roles": [*self._roles, *self._extra_services]})
         if self._roles:
             self._registry.load()
 
@@ -164,7 +165,7 @@ class Worker:
         services: dict[str, Callable[[], WorkerService]] = {
             role: factories[role] for role in self._roles if role in factories
         }
-        services |= self._support_services() | self._extra_roles
+        services |= self._support_services() | self._extra_services
 
         # Each service gets a thread. The desk is a Faust application, which needs the main thread.
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
@@ -186,7 +187,7 @@ class Worker:
             reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
             services |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
-        kafka_roles = [role for role in permissions.ROLES if role in self._roles or role in self._extra_roles]
+        kafka_roles = [role for role in permissions.ROLES if role in self._roles or role in self._extra_services]
         if topics := [topic for role in kafka_roles for topic in permissions.read_by(role)]:
             blocked_partitions = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
             self._health.probe("partitions", lambda: blocked_partitions.reason)
@@ -195,23 +196,23 @@ class Worker:
             lag = JournalLag(
                 self._kafka,
                 lambda: self._registry.books,
-                lambda: self._desk.next_offsets() if self._desk else {},
-                lambda reason: self._desk.restart(reason) if self._desk else None,
+                lambda: self._desk_service.next_offsets() if self._desk_service else {},
+                lambda reason: self._desk_service.restart(reason) if self._desk_service else None,
             )
             self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
-            self._health.probe("prices", lambda: self._desk.missing_prices() if self._desk else "")
+            self._health.probe("prices", lambda: self._desk_service.missing_prices() if self._desk_service else "")
             services["lag"] = lambda: lag
         return services
 
     def _is_spare(self) -> bool:
         """Return whether this desk runs but has no partition, because the worker's other desks have them all."""
-        desk = self._desk
+        desk = self._desk_service
         return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
 
     def _make_desk(self) -> DeskService:
         """Return a new desk service, and keep it for the readiness checks."""
-        self._desk = DeskService(self._kafka, self._name, clock=self._clock)
-        return self._desk
+        self._desk_service = DeskService(self._kafka, self._name, clock=self._clock)
+        return self._desk_service
 
     def _has_paper_book(self, partition: int) -> bool:
         """Return whether a partition may need the paper executor. A book with unreadable settings might be on paper."""
@@ -228,11 +229,11 @@ class Worker:
             self._kafka,
             partition,
             self._registry,
-            start=self._start,
+            start=self._start_without_offset,
             clock=clock,
             latest=clock.latest,
-            pace=self._pace,
-            readers=self._readers,
+            pace=self._transaction_schedule,
+            readers=self._shared_input_readers,
             commands=self._commands,
             strategies=strategies,
         )
@@ -264,9 +265,10 @@ class _WithStrategies(WorkerService):
     def turns(self) -> Turns:
         """Run the sequencer's turns, and start the strategies' thread once the partition has books."""
         try:
-            with Threads(STRATEGIES_END_S) as threads, closing(self._sequencer.turns()) as turns:
+            with Threads(STRATEGIES_STOP_TIMEOUT_S) as threads, closing(self._sequencer.turns()) as turns:
                 for pause_s in turns:
-                    if self._sequencer.journaled_count and not threads.running:
+                    has_books = self._sequencer.journaled_count > 0  # records are journaled only for a book
+                    if has_books and not threads.running:
                         threads.start(self._name, self._supervise)
                     yield pause_s
         finally:

@@ -45,12 +45,13 @@ def rehearse(
     Raises ArchiveError if the archive is unusable, KafkaError if a service fails or does not respond.
     """
     strategy = _rehearsal_strategy(book, settings)
-    input_description = settings.replayed()
+    input_description = settings.replayed()  # which archive and time range; this runs nothing
     with new_run(settings.out, book, input_description, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
 
         # A replay reads fundamentals beside its journal, so a rehearsal could not give the same result.
-        fundamentals = strategy.desk.cached(PromptCharts).optional_series
+        prompt_charts = strategy.desk.cached(PromptCharts)  # the strategy runs on a replica of the book's desk
+        fundamentals = prompt_charts.optional_series  # a prompt's only optional series are company figures
         if any(isinstance(event, SeriesPublished) and event.name in fundamentals for event in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded_verdicts = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()

@@ -6,6 +6,7 @@ replay, record by record. Every record costs a round trip through Kafka.
 
 On topic `progress`, each service reports under its key: the desk under BOOK; the executor under `executor/BOOK`, with
 the last record `seq` and time `observed_at` that it has processed; the sequencer under `sequencer/BOOK`, with its time.
+The sequencer's report is a *time message*: it advances the executor's simulated exchange, which has no clock here.
 """
 
 import threading
@@ -48,9 +49,9 @@ from quorum.streams.workers.sequencer.sequencer import INPUTS
 from quorum.streams.workers.sequencer.writer import Journal
 
 ROLE = "sequencer"
-ORDINAL = "ordinal"
-"""Header of a published input: its position in the archive."""
-ROW = "row"
+INPUT_NUMBER_HEADER = "ordinal"
+"""Header of a published input: its number in the archive's order."""
+PRICE_HEADER = "row"
 """Header of the sequencer's message to the executor: a market event that is about to be journaled."""
 AHEAD = 1_000
 """Number of inputs published in advance."""
@@ -63,7 +64,7 @@ The executor therefore publishes all results of an order at once, with their fut
 """
 
 
-class Position(NamedTuple):
+class SortKey(NamedTuple):
     """Where an event belongs in the journal: by its time, and at equal times by the rank of its kind."""
 
     at: int
@@ -71,15 +72,15 @@ class Position(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """A fill, a verdict or a risk file's answer that waits for its position in the journal."""
+    """A fill, a verdict or a risk file's answer that waits for its turn in the journal."""
 
-    position: Position
+    sort_key: SortKey
     number: int
     """Orders the answers of equal time and rank."""
     event: Event
 
 
-def time_notice_key(book: str) -> str:
+def time_message_key(book: str) -> str:
     """Return the key of the records on `progress` by which a rehearsal's sequencer tells the executor the time."""
     return role_key(book, ROLE)
 
@@ -91,7 +92,7 @@ class RehearsalExecutor(PaperExecutor):
         """Execute for one book."""
         super().__init__(kafka, partition, [book], snapshot_every_s=float("inf"), clock=lambda: ALL_DUE)
         self._name = book.name
-        self._last_notice_id = ""
+        self._last_time_message_id = ""
         self._reported_progress = self._book.processed("")
 
     @property
@@ -102,7 +103,7 @@ class RehearsalExecutor(PaperExecutor):
     def _poll_and_execute(self) -> None:
         """Execute as on paper, and then report any progress, for which the sequencer waits."""
         super()._poll_and_execute()
-        progress = self._book.processed(self._last_notice_id)
+        progress = self._book.processed(self._last_time_message_id)
         if progress != self._reported_progress:
             self._write(PROGRESS, [progress])
             self._reported_progress = progress
@@ -116,17 +117,18 @@ class RehearsalExecutor(PaperExecutor):
         return 0
 
     def _route_record(self, message: Message) -> None:
-        """Apply a time notice from the sequencer to the simulated exchange, and treat other records as on paper.
+        """Advance the simulated exchange to the time in a sequencer's message, and treat other records as on paper.
 
-        A notice may carry the next market event, so that its fills are known before that event is journaled. This
-        executor's progress reports are skipped.
+        Such a message comes on the topic of progress reports. It may carry the next price, so that the fills at that
+        price are known before it is journaled. The reports that this executor has written there are skipped.
         """
-        if message.key() == time_notice_key(self._book.name).encode():
+        if message.key() == time_message_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
-            time_notice = decode_trusted(message.value() or b"")
-            row = header_of(message, ROW)
-            self._book.advance_exchange(time_notice.observed_at, decode_trusted(row) if row else None)
-            self._last_notice_id = time_notice.id
+            time_message = decode_trusted(message.value() or b"")
+            encoded_price = header_of(message, PRICE_HEADER)
+            next_price = decode_trusted(encoded_price) if encoded_price else None
+            self._book.advance_exchange(time_message.observed_at, next_price)
+            self._last_time_message_id = time_message.id
         elif message.key() != paper_executor_key(self._book.name).encode():
             super()._route_record(message)
 
@@ -147,7 +149,7 @@ class RehearsalSequencer(WorkerService):
         self._partition = partition_of(book.name)
         self._journal = Journal(kafka, self._partition)
         self._intake = Intake([replace(book, accounts={})], is_live=False)  # always on paper
-        self._refused: list[RecordRefused] = []
+        self._pending_dead_letters: list[RecordRefused] = []
         self._name = book.name
         self._on_progress = on_progress
         self._partitions = partitions_of(topic.name for topic in INPUTS)
@@ -157,31 +159,32 @@ class RehearsalSequencer(WorkerService):
         self._prices_end = NEVER
         """Time of the archive's last price, once that has been read."""
         self._published_count = 0
-        self._next_ordinal = 0
+        self._next_input_number = 0
         """The number in the archive of the next input to journal."""
-        self._inputs_by_ordinal: dict[int, Event | None] = {}
+        self._inputs_by_number: dict[int, Event | None] = {}
         """The inputs that Kafka has returned, by their number in the archive. A refused one is None."""
         self._answers: list[Answer] = []
         """A heap of the answers that wait to be journaled."""
         self._question_ids: set[str] = set()
-        self._request_numbers: dict[str, int] = {}
+        self._voter_request_numbers: dict[str, int] = {}
         """By the id of a request to one voter: its number in the order of asking."""
-        self._verdicts: list[ModelEvent] = []
-        """Verdicts received since the last step."""
-        self._verdict_count = self._fill_count = self._risk_answer_count = 0
+        self._unqueued_verdicts: list[ModelEvent] = []
+        """Verdicts that have been received but not yet added to `_answers`."""
+        self._queued_verdict_count = self._fill_count = self._risk_answer_count = 0
         """How many answers of each kind have been added to `_answers` so far."""
         self._last_clock_event_at = 0
 
-        # Until the desk and the executor report, a placeholder says that they have processed nothing.
+        # Until the desk and the executor report, a placeholder says that they have processed nothing. Its times are
+        # arbitrary and never read.
         self._desk_progress = self._executor_progress = JournalProcessed(
             id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN
         )
 
-        self._notice_count = 0
-        """How many time notices the executor has been sent."""
-        self._last_notice_id = ""
-        self._is_next_input_announced = False
-        """Whether the next input has been shown to the executor."""
+        self._time_message_count = 0
+        """How many messages have told the executor to advance its simulated exchange to a new time."""
+        self._last_time_message_id = ""
+        self._has_executor_seen_next_price = False
+        """Whether the executor has been sent the next input, a price, in advance, because it may fill an order."""
         self._equity_mark_interval_ns = book.mark_every_min * NS_PER_MIN
         self._has_begun = self._is_archive_read = False
         self._may_run_until = NEVER
@@ -203,9 +206,14 @@ class RehearsalSequencer(WorkerService):
 
     def _turn(self) -> None:
         """Wait until all results of the journal so far have come back, and then journal what comes next."""
-        self._publish()
-        if self._published_count > self._next_ordinal and self._next_ordinal not in self._inputs_by_ordinal:
-            self._await(lambda: self._next_ordinal in self._inputs_by_ordinal, "published inputs were not read back")
+        self._publish_inputs_ahead()
+
+        # The archive's inputs are journaled only after a round trip through Kafka, like those of a live session.
+        is_next_input_published = self._published_count > self._next_input_number
+        if is_next_input_published and self._next_input_number not in self._inputs_by_number:
+            self._await(
+                lambda: self._next_input_number in self._inputs_by_number, "published inputs were not read back"
+            )
 
         # As in a replay, the journal begins with a clock event at the time of the first input.
         if not self._has_begun:
@@ -214,13 +222,16 @@ class RehearsalSequencer(WorkerService):
             self._write_journal([], clock_at=None if first_input is None else first_input.observed_at)
             return
 
+        # The "parts" in the error message are the desk, the gateway and the executor.
         self._await(self._are_results_complete, "the parts did not process the journal")
 
         # Verdicts arrive in any order. At equal times, they are journaled in the order of their questions.
-        for verdict in self._verdicts:
-            heappush(self._answers, Answer(_position(verdict), self._request_numbers[verdict.request_id], verdict))
-        self._verdict_count += len(self._verdicts)
-        self._verdicts.clear()
+        for verdict in self._unqueued_verdicts:
+            heappush(
+                self._answers, Answer(_sort_key_of(verdict), self._voter_request_numbers[verdict.request_id], verdict)
+            )
+        self._queued_verdict_count += len(self._unqueued_verdicts)
+        self._unqueued_verdicts.clear()
 
         if self._is_strategy_due_for_bars():
             self._ask_strategy(self._journal.last_times[self._name])
@@ -233,8 +244,10 @@ class RehearsalSequencer(WorkerService):
         next_input = self._next_input()
         if not self._strategy.unseen_bars:
             return False
-        present = Position(self._journal.last_times[self._name], MARKET_RANK)
-        return next_input is None or _position(next_input) > present
+
+        # Inputs sort by time, and at equal times by the rank of their kind.
+        key_of_present_prices = SortKey(self._journal.last_times[self._name], MARKET_RANK)
+        return next_input is None or _sort_key_of(next_input) > key_of_present_prices
 
     def _ask_strategy(self, now: int) -> None:
         """Run the strategy at `now`, and journal the targets that it sets."""
@@ -244,15 +257,15 @@ class RehearsalSequencer(WorkerService):
         """Journal the event that comes first by time and rank: an input, an answer, targets, or a clock event."""
         next_input = self._next_input()
         answer = self._answers[0] if self._answers else None
-        desk_timer = Position(self._desk_progress.due or NEVER, CLOCK_RANK)
-        venue_timer = Position(self._executor_progress.due or NEVER, RANKS[FILLS])
-        strategy_timer = Position(self._strategy.host.due, TARGETS_RANK)
+        desk_timer = SortKey(self._desk_progress.due or NEVER, CLOCK_RANK)
+        venue_timer = SortKey(self._executor_progress.due or NEVER, RANKS[FILLS])
+        strategy_timer = SortKey(self._strategy.host.due, TARGETS_RANK)
 
         candidates = [desk_timer, venue_timer, strategy_timer]
         if next_input is not None:
-            candidates.append(_position(next_input))
+            candidates.append(_sort_key_of(next_input))
         if answer is not None:
-            candidates.append(answer.position)
+            candidates.append(answer.sort_key)
         first = min(candidates)
 
         # After the archive's end, timers no longer ring. Only the answers that are still due are journaled.
@@ -260,18 +273,20 @@ class RehearsalSequencer(WorkerService):
             if answer is None:
                 self.done.set()
                 return
-            first = answer.position
+            first = answer.sort_key
 
         self._wait_for_pace(first.at)
         if first == venue_timer:
-            self._announce(first.at)
+            self._send_time_to_executor(first.at)
         elif first == strategy_timer:
             self._ask_strategy(first.at)
-        elif answer is not None and first == answer.position:
+        elif answer is not None and first == answer.sort_key:
             heappop(self._answers)
-            if not is_night_after(answer.event, self._prices_end):  # a replay charges no night after its last price
+            # As in a replay, overnight financing for a night after the archive's last price is dropped.
+            is_financing_after_end = is_night_after(answer.event, self._prices_end)
+            if not is_financing_after_end:
                 self._write_journal([answer.event])
-        elif next_input is not None and first == _position(next_input):
+        elif next_input is not None and first == _sort_key_of(next_input):
             self._journal_input(next_input)
         else:
             self._write_journal([], clock_at=first.at)
@@ -280,13 +295,14 @@ class RehearsalSequencer(WorkerService):
         """Journal the archive's next input, unless it is a price that the executor must see first."""
         # A price may fill a working order, and that fill may belong before it in the journal. So the executor gets the
         # price in one turn, and the journal in a later one.
-        has_working_orders = self._executor_progress.requests > 0  # an executor reports them in this field
-        if has_working_orders and _position(event).rank == MARKET_RANK and not self._is_next_input_announced:
-            self._announce(event.observed_at, event)
-            self._is_next_input_announced = True
+        working_order_count = self._executor_progress.requests  # an executor uses the desk's field for this count
+        is_price = _sort_key_of(event).rank == MARKET_RANK
+        if working_order_count > 0 and is_price and not self._has_executor_seen_next_price:
+            self._send_time_to_executor(event.observed_at, event)
+            self._has_executor_seen_next_price = True
         else:
-            self._write_journal(self._pop_inputs(_position(event)))
-            self._is_next_input_announced = False
+            self._write_journal(self._pop_inputs(_sort_key_of(event)))
+            self._has_executor_seen_next_price = False
 
     def _merged_inputs(self, source: Archive) -> Iterator[Event]:
         """Yield the archive's prices and other inputs, such as news, merged in the order of a local replay."""
@@ -295,8 +311,8 @@ class RehearsalSequencer(WorkerService):
         last_price_at = 0
         for frame in source.frames():
             for row in range(len(frame)):
-                price = frame.event(row, "", 0)
-                while other_input is not None and _position(other_input) < Position(price.observed_at, MARKET_RANK):
+                price = frame.event(row, "", 0)  # it gets its book and `seq` only when it is journaled
+                while other_input is not None and _sort_key_of(other_input) < SortKey(price.observed_at, MARKET_RANK):
                     yield other_input
                     other_input = next(other_inputs, None)
                 yield price
@@ -315,56 +331,67 @@ class RehearsalSequencer(WorkerService):
 
     def _next_input(self) -> Event | None:
         """Drop the refused inputs that come next, and return the first other one; None if Kafka has returned none."""
-        while self._next_ordinal in self._inputs_by_ordinal and self._inputs_by_ordinal[self._next_ordinal] is None:
-            del self._inputs_by_ordinal[self._next_ordinal]
-            self._next_ordinal += 1
-        return self._inputs_by_ordinal.get(self._next_ordinal)
+        while (
+            self._next_input_number in self._inputs_by_number
+            and self._inputs_by_number[self._next_input_number] is None
+        ):
+            del self._inputs_by_number[self._next_input_number]
+            self._next_input_number += 1
+        return self._inputs_by_number.get(self._next_input_number)
 
-    def _pop_inputs(self, position: Position) -> list[Event]:
-        """Remove and return the next input, which is at `position`, and those that can be journaled with it."""
-        # The prices of one moment go together, unless an order is working and the executor must see each one first.
-        takes_whole_moment = position.rank == MARKET_RANK and not self._is_next_input_announced
+    def _pop_inputs(self, sort_key: SortKey) -> list[Event]:
+        """Remove and return the next input, which has this `sort_key`, and those that can be journaled with it."""
+        # The prices of one moment go together, unless the executor is being sent each in advance, to fill its orders.
+        takes_whole_moment = sort_key.rank == MARKET_RANK and not self._has_executor_seen_next_price
         events: list[Event] = []
         next_input = self._next_input()
-        while next_input is not None and _position(next_input) == position:
+        while next_input is not None and _sort_key_of(next_input) == sort_key:
             events.append(next_input)
-            del self._inputs_by_ordinal[self._next_ordinal]
-            self._next_ordinal += 1
+            del self._inputs_by_number[self._next_input_number]
+            self._next_input_number += 1
             next_input = self._next_input()
             if not takes_whole_moment:
                 break
         return events
 
     def _write_journal(self, events: list[Event], clock_at: int | None = None) -> None:
-        """Journal these events, then a clock event if `clock_at` is given, and pass all to the strategy's replica."""
+        """Journal these events, then a clock event if `clock_at` is given, and pass all to the strategy's replica.
+
+        The dead letters of inputs that were refused since the last write are stored with them.
+        """
         journal = self._journal
         name = self._name
         records = [journal.next_record(event, name) for event in events]
 
-        # A further decision at the same time needs a clock event with another id.
+        # Either branch appends a clock event to `records`. A second one at the same time needs another id, which
+        # `end_moment` gives it.
         if clock_at == self._last_clock_event_at:
             journal.end_moment(name, records)
         elif clock_at is not None:
             records.append(journal.next_record(journal.clock_event(name, clock_at), name))
             self._last_clock_event_at = clock_at
-        journal.write(records, self._refused)
-        self._refused.clear()
+        journal.write(records, self._pending_dead_letters)
+        self._pending_dead_letters.clear()
 
         # The user's risk file may answer a record. Its answers wait for their turn like those from Kafka.
         for record in records:
             for risk_answer in self._strategy.follow(record):
                 self._risk_answer_count += 1
-                position = Position(risk_answer.observed_at, TARGETS_RANK)
-                heappush(self._answers, Answer(position, self._risk_answer_count, risk_answer))
+                sort_key = SortKey(risk_answer.observed_at, TARGETS_RANK)
+                heappush(self._answers, Answer(sort_key, self._risk_answer_count, risk_answer))
 
-    def _announce(self, now: int, row: Event | None = None) -> None:
-        """Send the executor a time notice, optionally with a market event ahead of its record. Nothing is journaled."""
-        self._notice_count += 1
-        notice_id = derived_id(self._name, ROLE, self._notice_count)
-        time_notice = build_progress_report(notice_id, self._name, self._journal.seqs[self._name], now, role=ROLE)
-        self._last_notice_id = time_notice.id
-        headers = [] if row is None else [(ROW, encode(row))]
-        produce(self._publisher, self._kafka.name(PROGRESS), time_notice, self._partition, *headers)
+    def _send_time_to_executor(self, now: int, next_price: Event | None = None) -> None:
+        """Tell the executor to advance its simulated exchange to `now`, and through `next_price` if that is given.
+
+        That price is not yet in the journal, and this journals nothing. The message has the form of a progress report,
+        because the executor reads that topic anyway.
+        """
+        self._time_message_count += 1
+        message_id = derived_id(self._name, ROLE, self._time_message_count)
+        time_message = build_progress_report(message_id, self._name, self._journal.seqs[self._name], now, role=ROLE)
+        self._last_time_message_id = time_message.id
+        headers = [] if next_price is None else [(PRICE_HEADER, encode(next_price))]
+        produce(self._publisher, self._kafka.name(PROGRESS), time_message, self._partition, *headers)
         self._publisher.flush()
 
     def _wait_for_pace(self, now: int) -> None:
@@ -375,15 +402,15 @@ class RehearsalSequencer(WorkerService):
 
     # Kafka
 
-    def _publish(self) -> None:
+    def _publish_inputs_ahead(self) -> None:
         """Publish up to `AHEAD` inputs of the archive in advance."""
-        while not self._is_archive_read and self._published_count - self._next_ordinal < AHEAD:
+        while not self._is_archive_read and self._published_count - self._next_input_number < AHEAD:
             event = next(self._archive_inputs, None)
             if event is None:
                 self._is_archive_read = True
                 break
             topic = self._kafka.name(TOPIC_OF[type(event)])
-            produce(self._publisher, topic, event, ANY_PARTITION, (ORDINAL, b"%d" % self._published_count))
+            produce(self._publisher, topic, event, ANY_PARTITION, (INPUT_NUMBER_HEADER, b"%d" % self._published_count))
             self._published_count += 1
         self._publisher.poll(0)
 
@@ -403,13 +430,15 @@ class RehearsalSequencer(WorkerService):
         seq = self._journal.seqs[self._name]
         desk = self._desk_progress
         executor = self._executor_progress
-        are_caught_up = desk.seq == seq and executor.seq == seq and executor.cause == self._last_notice_id
+        has_executor_latest_time = executor.cause == self._last_time_message_id  # it names the last one that it read
+        are_caught_up = desk.seq == seq and executor.seq == seq and has_executor_latest_time
         if not are_caught_up:
             return False
 
         # The desk reports how many questions it has asked. The executor's `orders` counts its fills and other answers.
         has_all_questions = len(self._question_ids) == desk.requests
-        has_all_verdicts = len(self._request_numbers) == self._verdict_count + len(self._verdicts)
+        received_verdict_count = self._queued_verdict_count + len(self._unqueued_verdicts)
+        has_all_verdicts = received_verdict_count == len(self._voter_request_numbers)
         has_all_fills = self._fill_count == executor.orders
         return has_all_questions and has_all_verdicts and has_all_fills
 
@@ -424,7 +453,7 @@ class RehearsalSequencer(WorkerService):
             question = cast("QuestionAsked", decode_trusted(value))
             self._question_ids.add(question.id)
             for request in question.requests():
-                self._request_numbers.setdefault(request.id, len(self._request_numbers))
+                self._voter_request_numbers.setdefault(request.id, len(self._voter_request_numbers))
         else:
             self._receive_input(topic, message)
 
@@ -444,27 +473,27 @@ class RehearsalSequencer(WorkerService):
         outcome = self._intake.accept(RawRecord(topic, partition, offset, 0, message.value()), LATEST_NS)
         event = None
         if isinstance(outcome, RecordRefused):
-            self._refused.append(outcome)
+            self._pending_dead_letters.append(outcome)
         else:
             event, _ = outcome
 
         # Only the archive's inputs carry their number. The others are answers of the executor or the gateway.
-        ordinal = header_of(message, ORDINAL)
-        if ordinal is not None:
-            self._inputs_by_ordinal[int(ordinal)] = event
+        input_number = header_of(message, INPUT_NUMBER_HEADER)
+        if input_number is not None:
+            self._inputs_by_number[int(input_number)] = event
         elif event is not None:
             self._queue_answer(event)
 
     def _queue_answer(self, event: Event) -> None:
         """Queue a fill by its time and arrival. Keep a verdict until the next step, when its question has been read."""
         if TOPIC_OF[type(event)] == "verdicts":
-            self._verdicts.append(cast("ModelEvent", event))
+            self._unqueued_verdicts.append(cast("ModelEvent", event))
         else:
             self._fill_count += 1
-            heappush(self._answers, Answer(_position(event), self._fill_count, event))
+            heappush(self._answers, Answer(_sort_key_of(event), self._fill_count, event))
 
 
-def _position(event: Event) -> Position:
+def _sort_key_of(event: Event) -> SortKey:
     """Return where an event belongs in the journal: its time, and the rank that orders events of equal time."""
     is_market_data = TOPIC_OF[type(event)] in ("ticks", "bars")
-    return Position(event.observed_at, MARKET_RANK if is_market_data else RANK_OF[type(event)])
+    return SortKey(event.observed_at, MARKET_RANK if is_market_data else RANK_OF[type(event)])

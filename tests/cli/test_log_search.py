@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from quorum.cli import log_search
 from quorum.cli.commands import _log_option, all_commands
-from quorum.files.user_folders import remember_books_folder
+from quorum.files.user_folders import add_books_folder_to_user_index
 from quorum.schemas.events.control import BookRetirementRequested, KillSwitchPulled
 from quorum.streams.hosting.book_conflicts import remember_kafka
 from quorum.streams.transports.embedded.log import EmbeddedLog
@@ -80,7 +80,7 @@ def running_elsewhere() -> Iterator[Rig]:
     """Run the book as from another shell, which has another QUORUM_PAPER_DIR."""
     usual = os.environ["QUORUM_PAPER_DIR"]
     with patch.dict(os.environ, QUORUM_PAPER_DIR=str(Path("elsewhere").absolute())), running(now=time.time_ns()) as rig:
-        remember_books_folder()
+        add_books_folder_to_user_index()
         os.environ["QUORUM_PAPER_DIR"] = usual
         yield rig
 

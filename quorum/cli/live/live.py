@@ -156,7 +156,7 @@ def live(
     steps: list[Callable[[], None]] = [partial(_apply, process, starts, yes=yes or accept_edits)]
     if port is not None:
         steps.append(add_page(process, port))
-    process.acts_as.append("operator")
+    process.kafka_roles_needed.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor != "none"]
     process.run(roles, start, *steps, processes=processes, books=running)
 

@@ -37,7 +37,7 @@ def add_feeds(
     if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
         from quorum.testkit.venue.show import continued_market
 
-        given |= process.opened.enter_context(continued_market(books, ids, process.existing_log))
+        given |= process.opened.enter_context(continued_market(books, ids, process.log_found_at_start))
     plan = FeedPlan(given, url, priced_like)
     if lacking := plan.check(books, process.registry.books):
         tell(

@@ -60,7 +60,7 @@ def test_a_failing_role_is_restarted_while_the_others_run(
 
     failing.run.side_effect = fail_twice
     worker = Worker(
-        Kafka(), Registry(KafkaLog(Kafka())), (), health, extra_roles={"a": lambda: steady, "b": lambda: failing}
+        Kafka(), Registry(KafkaLog(Kafka())), (), health, extra_services={"a": lambda: steady, "b": lambda: failing}
     )
     thread = threading.Thread(target=worker.run, args=(stopping,), daemon=True)
     thread.start()

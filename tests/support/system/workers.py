@@ -109,8 +109,8 @@ class Machine:
             else:
                 roles = [role for role in ROLES if role in self.roles]
                 extra = {"archiver": archiver}
-                extra_roles = extra if "archiver" in self.roles else {}
-                Worker(KAFKA, Registry(KafkaLog(KAFKA)), roles, health, name=name, extra_roles=extra_roles).run(
+                extra_services = extra if "archiver" in self.roles else {}
+                Worker(KAFKA, Registry(KafkaLog(KAFKA)), roles, health, name=name, extra_services=extra_services).run(
                     stopping
                 )
         except ReplacedError as error:

@@ -18,7 +18,7 @@ from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested
 from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.hosting.embedded import take_waiting_changes
+from quorum.streams.hosting.embedded import apply_settings_sent_while_down
 from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.workers.sequencer.registry import loaded_registry
@@ -116,13 +116,13 @@ def test_edits_never_undo_a_change_that_waits(rig: Rig, tmp_path: Path) -> None:
 
 def test_paper_applies_its_edits_after_a_change_that_waits(rig: Rig) -> None:
     rig.command(BookChangeRequested, settings=settings_of(TIGHT))
-    take_waiting_changes(rig.log)
+    apply_settings_sent_while_down(rig.log)
     assert restart(rig, EDITED).book == replace(EDITED, risk=TIGHT.risk)
 
 
 def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     rig.command(RulesChanged, changes={"order_pct": 2.0})
-    take_waiting_changes(rig.log)
+    apply_settings_sent_while_down(rig.log)
     restart(rig, TIGHT)
     assert "is 2 now, by `quorum control limits`, and becomes 1.0" in capsys.readouterr().out
 
@@ -146,5 +146,5 @@ def test_applying_edits_keeps_other_changes_and_shows_limits_in_force(rig: Rig, 
     (file := tmp_path / "book.yaml").write_text(settings_of(TIGHT), encoding="utf-8")
     shown = quorum("books", "apply", file, "--edits", "--yes", "--reason", "x", "--wait", "0").out
     assert "is 0.5 now, by `quorum control limits`, and stays so" in shown
-    take_waiting_changes(rig.log)
+    apply_settings_sent_while_down(rig.log)
     assert loaded_registry(rig.log).books == (replace(APPLIED, risk=TIGHT.risk),)

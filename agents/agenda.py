@@ -101,7 +101,7 @@ def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) ->
         instrument.timer_at = at
 
 
-def ring_timers(desk: Desk) -> None:
+def mark_expired_timers_dirty(desk: Desk) -> None:
     """Mark the instruments whose timers have expired, so that their orders are reviewed."""
     while desk.timers:
         rings_at, name = desk.timers[0]

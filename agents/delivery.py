@@ -52,7 +52,7 @@ Recipient = Callable[[Desk, Any], Iterable[Event] | None]
 """Takes an event, and returns any events that it has emitted for other stages, such as the result of a vote."""
 
 
-def deliver(desk: Desk, event: Event) -> None:
+def deliver_to_stages(desk: Desk, event: Event) -> None:
     """Pass an event to its `RECIPIENTS` in turn. What one returns is delivered before the next is called."""
     if isinstance(event, Command) and not commands.authorize(desk, event):
         return
@@ -64,7 +64,7 @@ def deliver(desk: Desk, event: Event) -> None:
 def deliver_all(desk: Desk, events: Iterable[Event]) -> None:
     """Deliver several events, one after the other."""
     for event in events:
-        deliver(desk, event)
+        deliver_to_stages(desk, event)
 
 
 # The inputs on which one stage needs the result of another
@@ -189,7 +189,7 @@ def apply_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     pnl = accounts.book_corporate_action(desk, instrument, action)
     if pnl is not None:  # a delisting has ended the round trip
         memory.on_round_trip(desk, instrument, sign(action.held), pnl)
-    deliver(desk, action)
+    deliver_to_stages(desk, action)
     # The price and the accounts have changed, so equity must not be cached.
     desk.equity_changed_seq = desk.seq
     agenda.mark_dirty(desk, instrument)

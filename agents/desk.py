@@ -44,7 +44,7 @@ STORED_AS = {
     "negated_lows": "lows",
     "suspect_fills": "doubted_fills",
     "signal_end": "ending",
-    "routed_index": "routed_to",
+    "routed_listing_index": "routed_to",
     "recent_inputs": "seen",
     "risk_state": "approval_counts",
     "deferral": "held_back",
@@ -53,6 +53,10 @@ STORED_AS = {
     "active_instruments": "active",
     "awaiting_headroom": "waiting",
     "decision_due_at": "due",
+    "has_seen_real_executor": "has_outside_executor",
+    "min_quiet_price": "quiet_from",
+    "max_quiet_price": "quiet_to",
+    "decide_at_bar_count": "watched_bar",
 }
 """The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
 _ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
@@ -107,7 +111,7 @@ class Desk:
     # Written by `orders`
     open_entries: dict[str, None]
     """The ids of the working entries of all instruments."""
-    has_outside_executor: bool
+    has_seen_real_executor: bool
     """Whether a live book's orders go to an executor other than the simulated exchange. That is never taken back."""
 
     # Written by `commands`
@@ -180,17 +184,19 @@ class Desk:
     def _set_feature_flags(self) -> None:
         """Work out once which features the book uses. `step` tests these at each price, to skip the unused ones."""
         book = self.book
-        self.has_voters = bool(book.asked)
+        model_names = book.asked
+        self.has_voters = bool(model_names)
         self.keeps_trades = book.keeps_trades
+        """Whether closed trades are remembered, so that a new entry can be compared with similar ones."""
         self.exits_in_use = book.exits.in_use
         self.uses_atr = bool(book.strategy.stop_atr or book.strategy.take_profit_atr)
         reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits_in_use
         self.computes_indicators = bool(self.is_live or reads_indicators or book.risk.sizing != "fixed_fraction")
         """Whether indicators are computed. A live book always computes them, because its settings may change."""
-        self.awaits_answers = self.is_live and book.strategy.is_hosted
-        """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
+        self.expects_strategy_reply_per_bar = self.is_live and book.strategy.is_hosted
+        """Whether the strategy must reply to every bar. A backtest leaves out the replies that change nothing."""
         self.watches_losses = book.breakers.any_measures("equity")
-        self.watches_prices = book.breakers.any_measures("prices")
+        self.has_price_breakers = book.breakers.any_measures("prices")
 
     def _start_state(self) -> None:
         """Set the saved attributes to those of a new book."""
@@ -218,19 +224,20 @@ class Desk:
         self.auction_targets = {}
         self.risk_state = RiskState()
         self.open_entries = {}
-        self.has_outside_executor = False
-        self.authority = Authority()
+        self.has_seen_real_executor = False
+        self.authority = Authority()  # checks the signatures of operators' commands
 
         self.signals = {}
         self._share_signals()
-        self.change_limits({})
+        self.changed_limits = {}
+        self._use_limits(self.changed_limits)
         self.active_instruments = {}
         self.awaiting_headroom = {}
-        self.postponed = {}
+        self.postponed = {}  # the instruments that wait for bars or for an answer from outside
 
         # The first clock event decides on every instrument.
         self.dirty = dict.fromkeys(self.instruments)
-        self.timers = [(0, "")]
+        self.timers = [(0, "")]  # one timer that is due at once, for the whole book and so without an instrument's name
         self.decision_due_at = NEVER
 
     def _share_signals(self) -> None:
@@ -335,7 +342,7 @@ class Desk:
     # Queries
 
     @property
-    def is_punctual_backtest(self) -> bool:
+    def is_backtest_without_late_bars(self) -> bool:
         """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
         return not (self.is_live or self.has_late_bars)
 
@@ -345,13 +352,13 @@ class Desk:
         if not self.is_live:
             return True
         has_broker_accounts = bool(self.book.accounts)  # without one, a live book trades on paper
-        return not (self.has_outside_executor or has_broker_accounts)
+        return not (self.has_seen_real_executor or has_broker_accounts)
 
     @property
     def needs_regular_decisions(self) -> bool:
         """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
         has_risk_file = self.book.risk.code is not None
-        if self.has_voters or has_risk_file or not self.is_punctual_backtest:
+        if self.has_voters or has_risk_file or not self.is_backtest_without_late_bars:
             return True
         # Any other book does only while an instrument's decision, or the check of a price in a text, is pending.
         return bool(self.postponed or self.texts.unchecked_price_claims)
@@ -382,8 +389,8 @@ class Desk:
 
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
-        owners: dict[str, Desk | InstrumentState] = {"": self, **self.instruments}
-        return pack({key: _saved_attributes(owner) for key, owner in owners.items()})
+        state_by_key: dict[str, Desk | InstrumentState] = {"": self, **self.instruments}
+        return pack({key: _saved_attributes(desk_or_instrument) for key, desk_or_instrument in state_by_key.items()})
 
     def restore(self, data: bytes) -> None:
         """Load the trading state from the output of `snapshot`.
@@ -392,16 +399,16 @@ class Desk:
         """
         for key, saved_attributes in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
             # The key "" has the state of the whole book, and the other keys are instruments.
-            owner = self.instruments.get(key) if key else self
-            if owner is None:
+            desk_or_instrument = self.instruments.get(key) if key else self
+            if desk_or_instrument is None:
                 continue  # new settings have removed the instrument
             for stored_name, encoded_value in saved_attributes.items():
                 attribute = _ATTRIBUTE_OF.get(stored_name, stored_name)
-                setattr(owner, attribute, unpack(encoded_value, _state_types()[attribute]))
+                setattr(desk_or_instrument, attribute, unpack(encoded_value, _state_types()[attribute]))
 
         # What is not saved follows from what is.
         self.is_live = self.began_at > 0
-        self.has_late_bars = self.live_bar.ended_at > 0
+        self.has_late_bars = self.live_bar.ended_at > 0  # only a bar that arrived after its end is kept there
         self.cached_equity = ZERO
         self.equity_cached_at_seq = 0
         self._share_signals()
@@ -409,9 +416,12 @@ class Desk:
         self._use_limits(permitted_changes(self.book.risk, self.changed_limits))
 
 
-def _saved_attributes(owner: Desk | InstrumentState) -> dict[str, object]:
+def _saved_attributes(desk_or_instrument: Desk | InstrumentState) -> dict[str, object]:
     """Return the values of the annotated attributes, by their names in a snapshot."""
-    return {STORED_AS.get(name, name): getattr(owner, name) for name in type(owner).__annotations__}
+    return {
+        STORED_AS.get(name, name): getattr(desk_or_instrument, name)
+        for name in type(desk_or_instrument).__annotations__
+    }
 
 
 def _breaker_at_other_venue(instrument: InstrumentState, responses: tuple[str, ...]) -> str:

@@ -54,7 +54,7 @@ class InstrumentState:
     goal: Goal
     trade: Trade | None
     signal_end: SignalEnd
-    routed_index: int
+    routed_listing_index: int
     """Which of its `listings` has the goal."""
 
     # Written by `risk`
@@ -65,10 +65,10 @@ class InstrumentState:
     orders: Orders
 
     # Written by `instrument`, through the methods that begin with `watch`
-    quiet_from: float
-    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `watched_bar`."""
-    quiet_to: float
-    watched_bar: int
+    min_quiet_price: float
+    """A price from here to `max_quiet_price` calls for no decision until `decide_at_bar_count` bars have closed."""
+    max_quiet_price: float
+    decide_at_bar_count: int
 
     # Written by `agenda`
     timer_at: int
@@ -98,31 +98,32 @@ class InstrumentState:
 
         self.market = MarketState()
         self.position = BookedPosition()
-        self.round_trip = OpenTrade()
+        self.round_trip = OpenTrade()  # the accounts' running totals for the open trade
         self.filled_at = 0
 
         self.restrictions = {}
         self.breaches = {}
-        self.fill_markup = FillMarkup()
+        self.fill_markup = FillMarkup()  # values a fill at its own price until the next market price comes
+        # The fast-move breaker keeps two rolling maxima. The lows are negated, so that theirs gives the lowest price.
         self.recent_highs = []
         self.negated_lows = []
         self.suspect_fills = []
 
         self.goal = Goal()
-        self.trade = None
+        self.trade = None  # the open position's stop, take-profit and exit rules
         self.signal_end = SignalEnd()
-        self.routed_index = 0
+        self.routed_listing_index = 0
         self.deferral = None
         self.pending_approvals = PendingApprovals()
         self.orders = Orders()
 
         self.timer_at = NEVER
-        self.stop_watching()
+        self.reset_decision_triggers()
 
     @property
     def routed_listing(self) -> InstrumentState:
         """The venue listing to which this symbol's orders are currently routed."""
-        return self.listings[self.primary.routed_index]
+        return self.listings[self.primary.routed_listing_index]
 
     @property
     def is_shortable(self) -> bool:
@@ -159,30 +160,30 @@ class InstrumentState:
 
     # The prices that call for a decision. All others are quiet, and a backtest skips them.
 
-    def stop_watching(self) -> None:
+    def reset_decision_triggers(self) -> None:
         """Drop all requests for a decision at a price or a bar. Each decision begins with this, and makes new ones.
 
-        A price from `quiet_from` to `quiet_to` causes no decision, so that range becomes endless.
+        A price from `min_quiet_price` to `max_quiet_price` causes no decision, so that range becomes endless.
         """
-        self.quiet_from = -inf
-        self.quiet_to = inf
-        self.watched_bar = NEVER
+        self.min_quiet_price = -inf
+        self.max_quiet_price = inf
+        self.decide_at_bar_count = NEVER
 
     def watch_above(self, level: float) -> None:
         """Ask for a decision when the price rises above `level`."""
-        self.quiet_to = min(self.quiet_to, level)
+        self.max_quiet_price = min(self.max_quiet_price, level)
 
     def watch_below(self, level: float) -> None:
         """Ask for a decision when the price falls below `level`."""
-        self.quiet_from = max(self.quiet_from, level)
+        self.min_quiet_price = max(self.min_quiet_price, level)
 
     def watch_next_price(self) -> None:
         """Ask for a decision at the next price, whatever it is."""
-        self.quiet_from = inf  # any price below `quiet_from` causes a decision
+        self.min_quiet_price = inf  # any price below `min_quiet_price` causes a decision
 
     def watch_close(self, bars: int) -> None:
         """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
-        self.watched_bar = min(self.watched_bar, bars)
+        self.decide_at_bar_count = min(self.decide_at_bar_count, bars)
 
     def watch_next_close(self) -> None:
         """Ask for a decision when the next bar closes."""

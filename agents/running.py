@@ -181,7 +181,7 @@ def _first_desk(book: Book, request: BookChangeRequested) -> Desk:
     desk = new_desk(book, request.observed_at)
     advance_to(desk, request)
     desk.authority.remember(request)  # so that nobody can replay a signed request
-    orders.detect_outside_executor(desk, request)
+    orders.remember_if_real_executor(desk, request)
     agenda.mark_all_dirty(desk)
     return desk
 

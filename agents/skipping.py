@@ -25,7 +25,7 @@ from quorum.agents.ingestion.prices import record_bars, record_regular_bar, reco
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import InstrumentCalls, Voting
 from quorum.agents.state.snapshot import NEVER
-from quorum.agents.step import review_price, stop_error
+from quorum.agents.step import pass_price_to_stages, stop_error
 from quorum.market.bar_block import BarBlock
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.schemas.base import NS_PER_S
@@ -38,7 +38,7 @@ MAX_BULK_ROWS = 16_384
 """Maximum number of rows that are examined at once."""
 MAX_WATCHED_ROWS = 2_048
 """Number of bars that are prepared at once while a breaker may stop at any of them."""
-_INTERVAL = 5
+_BAR_LENGTH_COLUMN = 5
 """The column of `Frame.values` with a bar's length in ns. Open, high, low, close and volume come before it."""
 
 OrderBounds = Sequence[tuple[int, int, float, float]]
@@ -68,7 +68,7 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     # The next tick also ends the valuation of a new position at its fill price.
     is_valued_at_fill = instrument.fill_markup.multiple != 1.0
     # The last decision may have asked for the next one after a given count of bars, whatever the price.
-    has_watched_bar_closed = market.bars >= instrument.watched_bar
+    has_watched_bar_closed = market.bars >= instrument.decide_at_bar_count
     needs_every_tick = is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed
     if needs_every_tick:
         return QuietRange()  # an empty range
@@ -91,7 +91,7 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
         until = min(until, open_calls.unchanged_until)
 
     # The last decision has set the prices between which it needs no review.
-    return QuietRange(instrument.quiet_from, instrument.quiet_to, since, until)
+    return QuietRange(instrument.min_quiet_price, instrument.max_quiet_price, since, until)
 
 
 def _calls_scored_by_ticks(voting: Voting, instrument: InstrumentState, bar_s: int) -> InstrumentCalls | None:
@@ -189,7 +189,10 @@ def _equity_changes(desk: Desk, prices: Floats, rows_by_instrument: dict[Instrum
 
 
 def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: Ints, prices: Floats) -> None:
-    """Apply one instrument's quiet ticks to its prices, to the scores of open calls and to the fast-move breaker."""
+    """Apply in bulk one instrument's ticks that call for no decision.
+
+    They update its last price and forming bar, the scores of open calls, and the fast-move breaker's highs and lows.
+    """
     record_ticks(instrument.market, ticks, rows, prices)
 
     open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
@@ -207,10 +210,11 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
 
 def are_regular_bars(desk: Desk, frame: Frame) -> bool:
     """Return whether all rows are bars of the book's length that arrive exactly at their end, as in most backtests."""
-    # A book that rolls futures must compare the prices of two contracts at each bar.
-    if not desk.is_punctual_backtest or desk.predecessors:
+    # Whatever this frame has, a live book, or one that has had a late bar before, must see each row in `step`. So must
+    # one that rolls futures, because it compares the prices of two contracts at each bar.
+    if not desk.is_backtest_without_late_bars or desk.predecessors:
         return False
-    has_books_length = (frame.kind == BAR) & (frame.values[:, _INTERVAL] == desk.bar_s * NS_PER_S)
+    has_books_length = (frame.kind == BAR) & (frame.values[:, _BAR_LENGTH_COLUMN] == desk.bar_s * NS_PER_S)
     is_on_time = frame.observed_at == frame.occurred_at
     return bool((has_books_length & is_on_time).all())
 
@@ -232,7 +236,8 @@ class RegularBars:
         rows = frame.cut(lo, hi)
         starts_s = bar_starts_s(desk.instrument_list, rows, desk.bar_s)
         calendars = [instrument.calendar for instrument in desk.instrument_list]
-        bars = bars_of(calendars, desk.bar_s, starts_s, rows.instrument, rows.values[:, :_INTERVAL])
+        ohlcv = rows.values[:, :_BAR_LENGTH_COLUMN]
+        bars = bars_of(calendars, desk.bar_s, starts_s, rows.instrument, ohlcv)
         # A strategy gets each bar with its timeframe, where 0 is the book's, and its instrument's index.
         self._bars: Bars = list(zip(repeat(0), rows.instrument.tolist(), bars))
 
@@ -258,7 +263,7 @@ class RegularBars:
         instruments = desk.instrument_list
         rows = self._rows
         watches_losses = desk.watches_losses
-        sees_every_bar = desk.watches_prices or desk.has_voters or watches_losses
+        stages_need_every_bar = desk.has_price_breakers or desk.has_voters or watches_losses
         moment_start = lo - self._lo
         self.next_row = lo
 
@@ -269,10 +274,10 @@ class RegularBars:
             market = instrument.market
 
             # Stop if the caller or the desk must act first, or if the bar may fill or change an order.
-            _, bars_matter_after, low_bound, high_bound = order_bounds[index]
-            if now >= until or now > desk.decision_due_at or now > bars_matter_after:
+            _, bars_affect_orders_after, order_price_below, order_price_above = order_bounds[index]
+            if now >= until or now > desk.decision_due_at or now > bars_affect_orders_after:
                 return
-            if bar.low <= low_bound or bar.high >= high_bound:
+            if bar.low <= order_price_below or bar.high >= order_price_above:
                 return
             # Stop if the bar overlaps the one before, or if the instrument's bars have been built from ticks so far.
             if start_s < market.closed_until or market.source != FROM_BARS:
@@ -288,21 +293,25 @@ class RegularBars:
                 desk.now = now
             record_regular_bar(desk, market, row, bar, start_s, closed_at)
 
+            # The last decision has left a range of prices, and a number of bars, within which no order needs a review.
             is_quiet = (
-                market.bars < instrument.watched_bar and instrument.quiet_from <= bar.close <= instrument.quiet_to
+                market.bars < instrument.decide_at_bar_count
+                and instrument.min_quiet_price <= bar.close <= instrument.max_quiet_price
             )
-            if sees_every_bar or desk.dirty or not is_quiet:
-                self._review(instrument, row, bar)
+            if stages_need_every_bar or desk.dirty or not is_quiet:
+                self._pass_bar_to_stages(instrument, row, bar)
             if ends_moment:
                 yield self._bars[moment_start : row_number + 1]
                 moment_start = row_number + 1
 
-    def _review(self, instrument: InstrumentState, row: Row, bar: Bar) -> None:
+    def _pass_bar_to_stages(self, instrument: InstrumentState, row: Row, bar: Bar) -> None:
         """Show a bar to the stages after ingestion. Raises StoppedError if one fails, as `step` would."""
         desk = self._desk
         market = instrument.market
         try:
-            review_price(desk, instrument, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before)
+            pass_price_to_stages(
+                desk, instrument, row, (candle_of(bar, desk.bar_s),), market.price_before, market.close_before
+            )
         except Exception as error:
             raise stop_error(self._frame.event(self.next_row - 1, desk.book.name, desk.seq), error) from error
 
@@ -319,17 +328,20 @@ class RegularBars:
 
 
 def skip_bars(desk: Desk, block: BarBlock, order_bounds: OrderBounds) -> BarBlock:
-    """Apply a block of punctual bars that concern neither the strategy nor an order. Return the part that was applied.
+    """Apply a backtest's block of bars that concern neither the strategy nor an order. Return the bars applied.
 
-    That is the whole block, unless a circuit breaker or a voter needs a decision sooner.
+    That is the whole block, unless a circuit breaker or a voter needs a decision sooner. Each bar must arrive exactly
+    at its end. `order_bounds` has, by instrument, the times and prices beyond which a bar could affect an order.
     """
-    must_see_each_bar = desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty
+    must_see_each_bar = desk.has_price_breakers or desk.watches_losses or desk.has_voters or desk.dirty
     if must_see_each_bar:
         # The bars are applied one by one, and any may be the last. So only a limited number of them is prepared.
         bars_per_moment = len(block.indexes)
         max_moments = MAX_WATCHED_ROWS // bars_per_moment + 2  # at least two, however many instruments there are
         bars = RegularBars(desk, block.frame, block.lo, block.first(max_moments).hi)
-        deque(bars.apply_moments(block.lo, NEVER, order_bounds), 0)  # runs the generator to its end
+        # The generator needs no time limit: it ends by itself once a breaker or a voter has made a decision due.
+        moments = bars.apply_moments(block.lo, until=NEVER, order_bounds=order_bounds)
+        deque(moments, maxlen=0)  # runs it to its end
         return block.first((bars.next_row - block.lo) // bars_per_moment)
 
     record_bars(desk, block)

@@ -1,7 +1,7 @@
 """How a journal becomes orders, from top to bottom.
 
     market data    ─▶ on_market_data:  ingestion ─▶ breakers ─▶ consensus ─▶ (the strategy, outside the desk)
-    other inputs   ─▶ deliver:         targets become goals, verdicts votes, fills positions, and commands restrictions
+    other inputs   ─▶ on_event:        targets become goals, verdicts votes, fills positions, and commands restrictions
     a clock event  ─▶ decide:          consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
 
 Inputs only change the state, and mark the instruments that they concern as dirty. A clock event ends their moment, and
@@ -18,7 +18,7 @@ from quorum.agents import agenda, rolls, valuation
 from quorum.agents.accounts import stage as accounts
 from quorum.agents.breakers import stage as breakers
 from quorum.agents.consensus import stage as consensus
-from quorum.agents.delivery import deliver, deliver_all
+from quorum.agents.delivery import deliver_all, deliver_to_stages
 from quorum.agents.desk import Desk
 from quorum.agents.goals import stage as goals
 from quorum.agents.ingestion import stage as ingestion
@@ -95,17 +95,18 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     close_before = instrument.market.close
     had_late_bars = desk.has_late_bars
     closed_bars = ingestion.on_market_data(desk, instrument, row)
-    review_price(desk, instrument, row, closed_bars, price_before, close_before)
+    pass_price_to_stages(desk, instrument, row, closed_bars, price_before, close_before)
 
-    # Live bars arrive after their end. Once one has, equity marks and the end of the day wait for the bars of their
-    # moment, so they need timers.
+    # Ingestion sets `has_late_bars` at the first bar that arrives after its end, as live bars do. From then on, equity
+    # marks and the end of the day wait for the bars of their moment, so they need timers.
     if desk.has_late_bars and not had_late_bars:
         accounts.request_mark(desk)
-        agenda.set_timer(desk, desk.breakers.day_end or NEVER)
+        if desk.breakers.day_end:
+            agenda.set_timer(desk, desk.breakers.day_end)
     return closed_bars
 
 
-def review_price(
+def pass_price_to_stages(
     desk: Desk,
     instrument: InstrumentState,
     row: Row,
@@ -118,14 +119,18 @@ def review_price(
     `row` is the bar or tick that ingestion has just applied. `price_before` and `close_before` are the instrument's
     last price and last bar's close before that.
     """
-    if desk.watches_losses or desk.watches_prices or desk.awaits_answers:
+    # Breakers measure losses and price moves. A new bar also starts the timeout for the strategy's reply to it.
+    if desk.watches_losses or desk.has_price_breakers or desk.expects_strategy_reply_per_bar:
         breakers.on_market_data(desk, instrument, row, closed_bars, price_before, close_before)
     if desk.has_voters:
         consensus.on_market_data(desk, instrument, row, closed_bars)
 
     # The last decision has left a range of prices, and a number of bars, within which no order needs a review.
     market = instrument.market
-    is_quiet = market.bars < instrument.watched_bar and instrument.quiet_from <= market.price <= instrument.quiet_to
+    is_quiet = (
+        market.bars < instrument.decide_at_bar_count
+        and instrument.min_quiet_price <= market.price <= instrument.max_quiet_price
+    )
     if not is_quiet:
         agenda.mark_symbol_dirty(desk, instrument)
     if instrument.trade and instrument.name in desk.dirty:
@@ -144,12 +149,13 @@ def on_event(desk: Desk, event: Event) -> None:
     # Kafka may deliver an input twice. A repeated fill is still checked against the first, since it may differ.
     is_new = desk.recent_inputs.add(event)
     if is_new:
-        deliver(desk, event)
+        deliver_to_stages(desk, event)
     elif isinstance(event, Booking):
         breakers.on_repeat(desk, event)
 
+    # The input may have left something that needs regular decisions. The timer of an equity mark causes them.
     if not desk.accounts.is_mark_scheduled:
-        schedule_regular_decision(desk)
+        request_mark_as_heartbeat(desk)
 
     # The input may have set or ended a deadline. A decision that is due at once stays due.
     if desk.decision_due_at > desk.now:
@@ -162,7 +168,7 @@ def on_clock(desk: Desk, event: ClockTicked) -> None:
     decide(desk)
 
     if not desk.accounts.is_mark_scheduled:
-        schedule_regular_decision(desk)
+        request_mark_as_heartbeat(desk)
     agenda.decide_at(desk, desk.now if desk.dirty else next_deadline(desk))
 
 
@@ -187,8 +193,8 @@ def decide(desk: Desk) -> None:
         desk.bars_due_at = desk.now + BAR_POLL_NS
     else:
         desk.bars_due_at = 0
-        agenda.ring_timers(desk)
-        run_book_timers(desk)
+        agenda.mark_expired_timers_dirty(desk)
+        run_due_book_tasks(desk)
     if desk.now >= desk.awaited_answers.overdue_at:
         breakers.on_silent_strategy(desk)
 
@@ -204,11 +210,13 @@ def decide(desk: Desk) -> None:
     # 5. The new entries share the headroom under the limits.
     if any(intents.values()):
         place_entries(desk, {instrument: entries for instrument, entries in intents.items() if entries})
+
+    # 6. The risk file checks one entry at a time, so an answer that no entry has used would block all others.
     if desk.risk_state.current_check:
-        risk.drop_unused_check(desk)
+        risk.discard_unused_risk_file_answer(desk)
 
 
-def run_book_timers(desk: Desk) -> None:
+def run_due_book_tasks(desk: Desk) -> None:
     """Run the book-wide tasks that are due: record equity, search for lessons, and trip or reset circuit breakers."""
     if desk.now >= desk.accounts.mark_at and accounts.on_timer(desk):
         breakers.check_accounts(desk)
@@ -260,7 +268,7 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
 
 def update_goal(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool) -> None:
     """Update an instrument's restrictions, and then its wanted position, for the current time, prices and vote."""
-    instrument.stop_watching()  # each stage says again which prices it needs to see
+    instrument.reset_decision_triggers()  # each stage says again which prices it needs to see
     if desk.auction_targets:
         goals.on_auction(desk, instrument)
     if instrument.name in desk.predecessors:
@@ -373,7 +381,7 @@ def advance_clock(desk: Desk, now: int) -> None:
     desk.now = now
 
 
-def schedule_regular_decision(desk: Desk) -> None:
+def request_mark_as_heartbeat(desk: Desk) -> None:
     """Schedule the next equity mark if the book needs regular decisions, for example to review working entries.
 
     A mark's timer causes a clock event, so the marks also serve as the book's heartbeat.

@@ -124,7 +124,7 @@ def before_time_passes(desk: Desk, until: int) -> None:
     # A punctual desk, which is a backtest whose bars are all on time, sets no timer for the end of the day. So its
     # daily loss restarts here.
     passes_day_end = 0 < state.day_end < until  # `day_end` is 0 until the first day has begun
-    if passes_day_end and desk.is_punctual_backtest:
+    if passes_day_end and desk.is_backtest_without_late_bars:
         _recompute_equity(desk)
         state.day_start_equity = state.equity
         state.day_end = desk.day_end(after=until - 1)  # the first end of a day at or after `until`
@@ -213,7 +213,7 @@ def check_equity(desk: Desk) -> None:
         state.day_start_equity = state.equity
         state.day_end = desk.day_end()
         # A backtest whose bars are all on time needs no timer. It restarts the day when its clock passes the end.
-        if not desk.is_punctual_backtest:
+        if not desk.is_backtest_without_late_bars:
             agenda.set_timer(desk, state.day_end)
     _update_floor(desk)
 

@@ -73,9 +73,9 @@ def on_market_data(
     """Measure the loss and the price move that a market event brings, and expect the strategy's answer to a new bar."""
     if desk.watches_losses:
         losses.apply_price(desk, instrument, price_before)
-    if desk.watches_prices:
+    if desk.has_price_breakers:
         markets.measure_row(desk, instrument, row, close_before)
-    if desk.awaits_answers and closed_bars:
+    if desk.expects_strategy_reply_per_bar and closed_bars:
         strategy.expect_answer(desk, instrument)
 
 

@@ -74,7 +74,7 @@ def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     new.signal_end = old.signal_end
 
     # The primary listing records which one trades.
-    old.primary.routed_index = old.listings.index(new)
+    old.primary.routed_listing_index = old.listings.index(new)
 
 
 def find_trading_listings(desk: Desk) -> None:
@@ -84,7 +84,7 @@ def find_trading_listings(desk: Desk) -> None:
             continue
         listings = instrument.listings
         routed = max(listings, key=lambda listing: (listing.name in desk.active_instruments, bool(listing.goal.target)))
-        instrument.routed_index = listings.index(routed)
+        instrument.routed_listing_index = listings.index(routed)
 
         # Only one listing of a symbol may have a goal.
         for listing in listings:

@@ -9,7 +9,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.conversions import split_level
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import stalls
-from quorum.agents.policy.executor_kind import shows_own_executor
+from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Backoff, BackoffKind, EndedOrder, Lot, Order, Orders
 from quorum.ledger.corporate_actions import new_level, new_lots
@@ -24,19 +24,19 @@ MAX_BACKOFF_S = 3_600
 MAX_EXIT_BACKOFF_S = 60
 
 
-def detect_outside_executor(desk: Desk, record: Event) -> None:
+def remember_if_real_executor(desk: Desk, record: Event) -> None:
     """Remember that a live book's orders go to an executor outside the simulated exchange, if this record shows it.
 
     The book's first settings may say so outright. An acceptance shows it if the simulated exchange has not made its id.
     """
-    if desk.is_live and shows_own_executor(record):
-        desk.has_outside_executor = True
+    if desk.is_live and shows_real_executor(record):
+        desk.has_seen_real_executor = True
 
 
 def record_acceptance(desk: Desk, instrument: InstrumentState, acceptance: OrderAccepted) -> None:
     """Record that the venue has accepted an order, and ask for a decision if that calls for one."""
     orders = instrument.orders
-    detect_outside_executor(desk, acceptance)
+    remember_if_real_executor(desk, acceptance)
 
     # The stop or take-profit that this one replaces can now be canceled.
     if protective_order := orders.protective.get(acceptance.order):

@@ -10,7 +10,7 @@ Stops and cancels are sent at once. An exit or an entry is first returned to `st
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import execution_reports
-from quorum.agents.orders.execution_reports import detect_outside_executor, on_fill, on_order_end
+from quorum.agents.orders.execution_reports import on_fill, on_order_end, remember_if_real_executor
 from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection
 from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
 from quorum.agents.orders.requests import cancel_entries, place_entry, place_exit
@@ -22,7 +22,6 @@ from quorum.schemas.events.execution import OrderAccepted
 __all__ = [
     "cancel_entries",
     "cancel_stalled",
-    "detect_outside_executor",
     "forget_closed_lots",
     "is_at_rest",
     "on_adjustment",
@@ -36,6 +35,7 @@ __all__ = [
     "reconcile_entries",
     "reconcile_exits",
     "reconcile_protection",
+    "remember_if_real_executor",
 ]
 
 

@@ -5,7 +5,7 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderAccepted
 
 
-def shows_own_executor(record: Event) -> bool:
+def shows_real_executor(record: Event) -> bool:
     """Return whether a journal record shows that the simulated exchange is not the book's executor."""
     # The simulated exchange derives the id of an acceptance from that of its order.
     if type(record) is OrderAccepted:

@@ -247,7 +247,7 @@ def _capped_by_risk_file(
     return size
 
 
-def drop_unused_check(desk: Desk) -> None:
+def discard_unused_risk_file_answer(desk: Desk) -> None:
     """After a decision, discard the answer of the user's risk file if no entry has used it.
 
     The risk file checks one entry at a time, so an unused answer would block all other entries, and go stale.

@@ -12,7 +12,7 @@ rejected for good.
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk import approvals
-from quorum.agents.risk.approvals import drop_unused_check
+from quorum.agents.risk.approvals import discard_unused_risk_file_answer
 from quorum.agents.risk.decisions import approve_exit
 from quorum.agents.risk.entries import approve_entries
 from quorum.agents.risk.proposals import log_increases
@@ -28,7 +28,7 @@ __all__ = [
     "approve_entries",
     "approve_exit",
     "check_entries",
-    "drop_unused_check",
+    "discard_unused_risk_file_answer",
     "end_deferral",
     "log_increases",
     "on_decision",

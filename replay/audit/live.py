@@ -18,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.policy.executor_kind import shows_own_executor
+from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.running import RunningBook
 from quorum.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
@@ -271,7 +271,7 @@ def origin_of_fills(run: RunDir) -> str:
     simulated = by_realness[False]
 
     if not any(is_real for _, is_real in changes):
-        if not is_replay and any(map(shows_own_executor, run.events(JOURNAL, BookChangeRequested, OrderAccepted))):
+        if not is_replay and any(map(shows_real_executor, run.events(JOURNAL, BookChangeRequested, OrderAccepted))):
             return f"fills ({simulated:,}) were reported by your own executor"
         return f"fills ({simulated:,}) were simulated, as the book has no real account"
     on_paper = f", apart from {simulated:,} more that were simulated" if simulated else ""

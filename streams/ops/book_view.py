@@ -10,7 +10,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.policy.executor_kind import shows_own_executor
+from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.ledger.money import add, subtract, total
 from quorum.projection.projection import EquityPoint, Projection
 from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state
@@ -189,7 +189,7 @@ class BookView(msgspec.Struct, kw_only=True):
 
     def detect_other_executor(self, acceptance: OrderAccepted) -> None:
         """Set `has_other_executor` if the user's own executor has accepted this order."""
-        self.has_other_executor |= shows_own_executor(acceptance)
+        self.has_other_executor |= shows_real_executor(acceptance)
 
     # Executors
 

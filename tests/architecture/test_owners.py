@@ -190,7 +190,7 @@ def test_no_code_changes_a_field_of_another_stage() -> None:
         "desk.active_instruments.pop(name)",
         "del desk.breakers.suspended[name][rule]",
         "lots = instrument.orders.lots; lots.clear()",
-        "instrument.watched_bar += 1",
+        "instrument.decide_at_bar_count += 1",
     ],
 )
 def test_a_change_by_another_stage_is_found_in_its_code(code: str) -> None:

@@ -97,7 +97,7 @@ def test_a_missing_verdict_ends_the_run_and_leaves_an_auditable_log(tmp_path: Pa
     assert audited.derived_events > 0
 
 
-@pytest.mark.parametrize(("method", "call"), [("advance_to", 40), ("review_price", 3)])
+@pytest.mark.parametrize(("method", "call"), [("advance_to", 40), ("pass_price_to_stages", 3)])
 def test_a_failed_agent_ends_the_run_with_an_alert(
     method: str, call: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

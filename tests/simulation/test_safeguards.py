@@ -91,7 +91,7 @@ BUGS = {
         "traded",
         "changes",
     ),
-    "a timer never ends": Bug("agenda.ring_timers", lambda _: None, "raised"),
+    "a timer never ends": Bug("agenda.mark_expired_timers_dirty", lambda _: None, "raised"),
 }
 
 

@@ -147,7 +147,7 @@ class GapHost(Backtest):
 
     def _send_answer(self, answer: Event) -> None:
         """Journal a strategy's answer: with its live delay if this step has such delays, or else at once."""
-        if self._step >= GapStep.VERDICT_DELAYS and self.desk.awaits_answers:
+        if self._step >= GapStep.VERDICT_DELAYS and self.desk.expects_strategy_reply_per_bar:
             self._schedule(self._delays.answered(answer))
         else:
             self._apply(answer)

@@ -293,7 +293,7 @@ class StrategyRunner:
     def _owe_answer(self, desk: Desk) -> None:
         """Queue the strategy's unsent targets for publishing, in place of any earlier answer with targets."""
         state = self._state
-        if not state.has_failed and (desk.awaits_answers or state.statements.unsent):
+        if not state.has_failed and (desk.expects_strategy_reply_per_bar or state.statements.unsent):
             self._forget(TargetsStated)
             state.owed.append(state.statements.answer(desk))
 

@@ -192,7 +192,7 @@ class RuleCaller:
             is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
             if not memory.standing:
                 memory.locked = ended if is_final else 0
-                memory.must_state |= self._desk.awaits_answers
+                memory.must_state |= self._desk.expects_strategy_reply_per_bar
                 memory.minutes = 0.0
                 memory.until = 0
 

@@ -39,7 +39,12 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
     width = len(indexes)
     hi = min(int(frame.observed_at.searchsorted(until)), len(frame) - 1)  # its last moment may go on in the next frame
     count = min(hi - lo, max(MAX_BULK_ROWS, 32 * width)) // width
-    if not _pays_off(count, width) or len(set(indexes)) < width or not desk.is_punctual_backtest or desk.predecessors:
+    if (
+        not _pays_off(count, width)
+        or len(set(indexes)) < width
+        or not desk.is_backtest_without_late_bars
+        or desk.predecessors
+    ):
         return None
 
     # The table begins with the last moment, so that each can be compared with the one before.
@@ -66,10 +71,10 @@ def while_quiet(desk: Desk, stretch: BarBlock, limits: Sequence[tuple[int, int, 
     _, bars_at, below, above = zip(*map(limits.__getitem__, stretch.indexes), strict=True)
     _, highs, lows, closes, _ = stretch.prices.transpose(2, 0, 1)
     is_quiet = (lows > below) & (highs < above)
-    is_quiet &= (closes >= [each.quiet_from for each in own]) & (closes <= [each.quiet_to for each in own])
+    is_quiet &= (closes >= [each.min_quiet_price for each in own]) & (closes <= [each.max_quiet_price for each in own])
 
     fits = is_quiet.all(axis=1) & (stretch.times <= min(bars_at))
-    fits[max(min(each.watched_bar - each.market.bars for each in own) - 1, 0) :] = False
+    fits[max(min(each.decide_at_bar_count - each.market.bars for each in own) - 1, 0) :] = False
     return _while(stretch, fits)
 
 

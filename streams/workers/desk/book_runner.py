@@ -76,7 +76,7 @@ def _restore_fields_of_0_5_0(desk: Desk, encoded_state: bytes) -> None:
     """Copy into a restored desk the two fields that a snapshot of release 0.5.0 keeps in the executor's watch."""
     moved_fields = msgspec.msgpack.decode(encoded_state, type=_StateOf050).executor
     if moved_fields:
-        desk.has_outside_executor |= moved_fields.is_own
+        desk.has_seen_real_executor |= moved_fields.is_own
         desk.accounts.checksums |= moved_fields.checksums
 
 
@@ -244,7 +244,7 @@ class BookRunner:
         """Start counting the strategy's warm-up again if new settings have changed the strategy, or are the first."""
         if old_desk is None or strategy_settings(old_desk.book) != strategy_settings(new_desk.book):
             # A strategy that answers every bar is not known to be warm before its first answer, which takes one bar.
-            self._strategy_bars_needed = 1 if new_desk.awaits_answers else 0
+            self._strategy_bars_needed = 1 if new_desk.expects_strategy_reply_per_bar else 0
 
     def _track_halts(self, events: Sequence[Event]) -> None:
         """Remember why a breaker has halted the whole book, until it is reset. `events` follow from one record."""
@@ -361,7 +361,7 @@ class BookRunner:
         traded_by_hand = [instrument.name for instrument in instruments if instrument.goal.is_manual]
 
         # A book without accounts looks like paper trading, so the report says if the user's own executor trades it.
-        has_undeclared_executor = bool(desk and desk.has_outside_executor and not desk.book.accounts)
+        has_undeclared_executor = bool(desk and desk.has_seen_real_executor and not desk.book.accounts)
 
         # The lists of instruments are limited, because a report is published after almost every fetch.
         return build_progress_report(

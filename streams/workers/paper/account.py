@@ -26,7 +26,7 @@ from typing import cast
 import msgspec
 from msgspec.structs import astuple, replace
 
-from quorum.agents.policy.executor_kind import shows_own_executor
+from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.output import printable
 from quorum.market.frame import Frame
@@ -175,7 +175,7 @@ class PaperBook:
 
     def _detect_own_executor(self, record: Event) -> None:
         """Stop answering for good if a record shows that another executor trades the book."""
-        if self._is_live and not self.has_own_executor and shows_own_executor(record):
+        if self._is_live and not self.has_own_executor and shows_real_executor(record):
             self.has_own_executor = True
             self.has_diverged = False
             self._pending_answers = []
@@ -661,7 +661,7 @@ class PaperBook:
         self.orders = runner.orders
         self._desk_seq = runner.seq
         self._desk_order_count = runner.orders
-        self.has_own_executor |= desk.has_outside_executor
+        self.has_own_executor |= desk.has_seen_real_executor
 
         if not self._has_real_executor:
             snapshot, canceled = rebuild_exchange(desk, open_orders, now)

@@ -93,7 +93,7 @@ def _state(host: BookRunner, *, is_first_release: bool) -> bytes:
     copy.restore(host.running.snapshot())
     if copy.desk and is_first_release:
         copy.desk.voting.outcomes = OutcomesState()
-        copy.desk.has_outside_executor = False
+        copy.desk.has_seen_real_executor = False
         copy.desk.accounts.checksums = {}
     return copy.snapshot()
 

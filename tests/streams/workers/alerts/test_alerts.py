@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from quorum.agents.breakers import board, strategy
 from quorum.agents.commands.stage import COMMANDS
-from quorum.agents.delivery import deliver
+from quorum.agents.delivery import deliver_to_stages
 from quorum.agents.desk import Desk
 from quorum.agents.step import advance_to
 from quorum.connectors.alerts.message import REPEAT, AlertMessage
@@ -286,17 +286,17 @@ def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
     def pay_too_late(desk: Desk) -> None:
         desk.accounts.payments.forgotten_at = full(FundingPaid).occurred_at
-        deliver(desk, replace(full(FundingPaid), id=text, key=desk.instrument_ids[0]))
+        deliver_to_stages(desk, replace(full(FundingPaid), id=text, key=desk.instrument_ids[0]))
 
     assert kinds_of(*emitted(board.trip, "rolling_loss", 5.2)) == ["loss"]
     assert kinds_of(*emitted(board.trip, "data_gap", 61)) == ["stale-data"]
     for halts in False, True:
         difference = replace(full(DifferenceFound), text=text, advice=text, halts=halts)
-        assert kinds_of(*emitted(deliver, difference)) == ["invariant"]
+        assert kinds_of(*emitted(deliver_to_stages, difference)) == ["invariant"]
     assert kinds_of(*emitted(board.halt, BOOK.name, text)) == ["invariant"]
-    assert kinds_of(*emitted(deliver, replace(full(OrderFilled), key=text))) == ["invariant"]
+    assert kinds_of(*emitted(deliver_to_stages, replace(full(OrderFilled), key=text))) == ["invariant"]
     assert kinds_of(*emitted(pay_too_late)) == ["invariant"]
-    assert kinds_of(*emitted(deliver, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
+    assert kinds_of(*emitted(deliver_to_stages, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
 
 
 def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
@@ -420,7 +420,7 @@ def test_a_difference_from_the_venue_is_one_alert_until_the_book_is_resumed() ->
         )
         return world.run(seconds)
 
-    found = emitted(deliver, replace(full(DifferenceFound), seq=1))
+    found = emitted(deliver_to_stages, replace(full(DifferenceFound), seq=1))
     assert world.deliver(*found) == ["[critical] an invariant is violated"]
     assert report_for(100, problem="they differ", has_difference=True) == []
     assert report_for(100, problem="timed out") == ["[critical] orders do not reach the venue"]

@@ -131,7 +131,7 @@ class Played:
             id=f"same/{desk.seq}", key="btc", occurred_at=now, observed_at=now, targets=(), saw=desk.seq
         )
         self._closed = []
-        self._push(answers or [same] * desk.awaits_answers)
+        self._push(answers or [same] * desk.expects_strategy_reply_per_bar)
 
     def _send(self, event: Event) -> None:
         if isinstance(event, BookChanged):

@@ -38,7 +38,7 @@ def remember_if_new(desk: Desk, event: Booking) -> bool:
         return False
     recent.add(event)
 
-    # An outside executor might give two different fills one id, which their checksums reveal.
+    # Unlike the simulated exchange, a real executor might give two different fills one id. Checksums reveal that.
     if not desk.is_simulated:
         checksums = desk.accounts.checksums
         checksums[event.id] = checksum_of(event)
@@ -53,7 +53,9 @@ def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | N
     # A payment changes no position, and is a realized loss.
     if isinstance(event, FundingPaid):
         reason = event.reason or "funding"
-        return _settle(desk, instrument, event, event.id, event.amount, realised=-event.amount, reason=reason)
+        return _book_cash_and_emit(
+            desk, instrument, event, event.id, event.amount, realised=-event.amount, reason=reason
+        )
 
     if isinstance(event, OrderFilled):
         signed_quantity = event.quantity if event.side == "buy" else -event.quantity
@@ -68,7 +70,9 @@ def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | N
     cash_paid = signed_quantity * event.price * instrument.spec.multiplier
     realised = change_position(instrument.position, signed_quantity, cash_paid)
     order_id = event.order or event.id
-    return _settle(desk, instrument, event, order_id, cash_paid, realised=realised, fee=fee, reason=adjustment_reason)
+    return _book_cash_and_emit(
+        desk, instrument, event, order_id, cash_paid, realised=realised, fee=fee, reason=adjustment_reason
+    )
 
 
 def book_corporate_action(desk: Desk, instrument: InstrumentState, action: CorporateActionApplied) -> Decimal | None:
@@ -79,11 +83,14 @@ def book_corporate_action(desk: Desk, instrument: InstrumentState, action: Corpo
     had_position = action.held != 0
     if not had_position:
         return None
+
+    # The action changes the position first. Its cash is received, so it counts as a negative payment.
     realised = book_action(instrument.position, action)
-    return _settle(desk, instrument, action, action.id, -action.cash, realised=realised, reason=action.action)
+    cash_paid = -action.cash
+    return _book_cash_and_emit(desk, instrument, action, action.id, cash_paid, realised=realised, reason=action.action)
 
 
-def _settle(
+def _book_cash_and_emit(
     desk: Desk,
     instrument: InstrumentState,
     event: Event,
@@ -113,7 +120,7 @@ def _settle(
         # A fill's rate is preferred to the present one, because the book may learn of the fill a bar later.
         fill_rate = event.rate if type(event) is OrderFilled else None
         rate = plain(fill_rate or desk.rates.of(currency, valuation.pair_prices(desk)))
-        realised, fee = _settle_in_foreign_currency(desk, instrument, currency, rate, cash_paid, realised, fee)
+        realised, fee = _book_foreign_cash(desk, instrument, currency, rate, cash_paid, realised, fee)
     else:
         accounts.cash -= cash_paid + fee
     accounts.realised += realised
@@ -147,7 +154,7 @@ def _settle(
     return instrument.round_trip.book(position_changed)
 
 
-def _settle_in_foreign_currency(
+def _book_foreign_cash(
     desk: Desk,
     instrument: InstrumentState,
     currency: str,
@@ -159,11 +166,14 @@ def _settle_in_foreign_currency(
     """Book a payment in a foreign currency. Return its realized PnL and its fee in the book's currency, at `rate`."""
     accounts = desk.accounts
     old_balance = accounts.balances[currency]
-    foreign_cash_bought, gain_on_rate = _exchange_cash_for_position(accounts, desk.rates, instrument, rate)
+
+    # A position that no foreign loan finances is paid for by buying its currency. When the position shrinks, that
+    # currency is sold again, which realizes the change in the exchange rate.
+    foreign_cash_bought, realised_fx_gain = _book_currency_trade_for_position(accounts, desk.rates, instrument, rate)
     foreign_cash = old_balance.cash + foreign_cash_bought - cash_paid - foreign_fee
     foreign_net_pnl = foreign_realised - foreign_fee
 
-    realised = converted(foreign_realised, rate) + gain_on_rate
+    realised = converted(foreign_realised, rate) + realised_fx_gain
     fee = converted(foreign_fee, rate)
 
     # With `foreign_cash: exchange`, the net PnL moves to the book's currency at once. Otherwise it stays abroad.
@@ -179,7 +189,7 @@ def _settle_in_foreign_currency(
     return realised, fee
 
 
-def _exchange_cash_for_position(
+def _book_currency_trade_for_position(
     accounts: Accounts, rates: Rates, instrument: InstrumentState, rate: Decimal
 ) -> tuple[Decimal, Decimal]:
     """Buy or sell foreign cash to match the change in a foreign position's cost, unless a foreign loan finances it.
@@ -190,12 +200,12 @@ def _exchange_cash_for_position(
         return ZERO, ZERO
     old = accounts.purchases.pop(instrument.name, Purchase())
     unfinanced_cost = instrument.position.cost - rates.financed(instrument.index, instrument.position)
-    new, gain_on_rate = old.resized(unfinanced_cost, rate)
+    new, realised_fx_gain = old.resized(unfinanced_cost, rate)
     if new.foreign_cost != 0:
         accounts.purchases[instrument.name] = new
 
     accounts.cash -= new.cost_in_book_currency - old.cost_in_book_currency
-    return new.foreign_cost - old.foreign_cost, gain_on_rate
+    return new.foreign_cost - old.foreign_cost, realised_fx_gain
 
 
 def _currency_fields(
@@ -221,7 +231,8 @@ def on_settings(desk: Desk, old: Book) -> None:
     accounts.cash += desk.book.cash - old.cash
     accounts.balances = dict.fromkeys(desk.rates.foreign.values(), Balance()) | accounts.balances
 
-    # With another interval, the next clock event schedules the equity marks anew.
+    # With another interval, the next clock event schedules the equity marks anew. Until then there is no valid time to
+    # set a timer for, so the mark counts as scheduled, as it does in a new book.
     if old.mark_every_min != desk.book.mark_every_min:
         accounts.mark_at = 0
         accounts.is_mark_scheduled = True

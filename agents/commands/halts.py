@@ -53,7 +53,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     for instrument in desk.instrument_list:
         if "fast_move" in instrument.restrictions:
             markets.forget_moves(instrument)
-        orders.on_resume(instrument)
+        orders.clear_rejection_backoffs(instrument)  # so that rejected orders are tried again at once
     board.lift_all(desk)
 
     # A silent strategy gets its full time to answer again.

@@ -53,9 +53,10 @@ def _why_not_unlockable(
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
 
     # A reversal whose entry was rejected is locked out although the old position is still open.
-    listing = instrument.routed_listing
+    listing = instrument.routed_listing  # of a symbol's listings, the one that now gets its orders
     signal_end = listing.signal_end
-    is_reversal_locked = signal_end.why == "refused" and listing.position_on(-signal_end.side) != 0
+    was_entry_rejected = signal_end.why == "refused"  # the stored word for a final rejection
+    is_reversal_locked = was_entry_rejected and listing.position_on(-signal_end.side) != 0
     if is_reversal_locked or is_locked(book, instrument):
         return ""
     return f"no lock keeps the strategy out of {command.instrument}"
@@ -73,6 +74,8 @@ def write_off(desk: Desk, command: WriteOffRequested) -> None:
     if instrument is None:
         desk.refuse(unknown_instrument_message(desk.instruments, name))
     elif not desk.book.accounts:
+        # A book without broker accounts has no executor to ask. Its simulated exchange fills a closing order only when
+        # a price comes, so a price is all that a stuck position lacks.
         desk.refuse(f"the book trades on paper; send one more price of {name} to close it there")
     elif is_out_of_date(command):  # it could hit a position that was opened since
         desk.refuse(f"nothing was written off: {TOO_OLD}")

@@ -25,9 +25,10 @@ MAX_EXIT_BACKOFF_S = 60
 
 
 def remember_if_real_executor(desk: Desk, record: Event) -> None:
-    """Remember that a live book's orders go to an executor outside the simulated exchange, if this record shows it.
+    """Set `desk.has_seen_real_executor` if this record shows that the simulated exchange is not a live book's executor.
 
-    The book's first settings may say so outright. An acceptance shows it if the simulated exchange has not made its id.
+    The book's first settings may say so outright. An acceptance shows it by an id that the simulated exchange would not
+    have given it.
     """
     if desk.is_live and shows_real_executor(record):
         desk.has_seen_real_executor = True
@@ -156,7 +157,7 @@ def _add_to_lot(instrument: InstrumentState, fill: OrderFilled, now: int) -> Non
         ended_lot = instrument.orders.ended[entry_id].lot
         if ended_lot:
             lots[entry_id] = replace(ended_lot)
-    lot = lots[entry_id]
+    lot = lots[entry_id]  # every entry has a lot, and keeps a copy of it when it ends
     opened_quantity = min(fill.quantity, instrument.position_on(lot.side))
     if opened_quantity == 0:
         return
@@ -166,10 +167,10 @@ def _add_to_lot(instrument: InstrumentState, fill: OrderFilled, now: int) -> Non
         lots[entry_id] = lots.pop(entry_id)
     lot.quantity += opened_quantity
     if lot.stop or lot.take_profit:
-        _fix_levels(instrument.orders, lot, fill, instrument.spec.at(now).tick_size)
+        _anchor_levels_to_fill_price(instrument.orders, lot, fill, instrument.spec.at(now).tick_size)
 
 
-def _fix_levels(orders: Orders, lot: Lot, fill: OrderFilled, tick: Decimal | None) -> None:
+def _anchor_levels_to_fill_price(orders: Orders, lot: Lot, fill: OrderFilled, tick: Decimal | None) -> None:
     """Turn a lot's stop and take-profit into prices if they are distances from its first fill, as the venue does."""
     lot.stop = _level_from_fill(lot.stop, fill.price, -lot.side, tick)
     lot.take_profit = _level_from_fill(lot.take_profit, fill.price, lot.side, tick)

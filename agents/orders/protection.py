@@ -9,7 +9,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.following import follows_ticks, trailing_distances
 from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.orders.reconciliation import wait_for_backoff
+from quorum.agents.orders.reconciliation import set_timer_if_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.goals import PriceLevel, Trade
 from quorum.agents.state.orders import Order
@@ -23,13 +23,14 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
     orders = instrument.orders
     by_entry_and_role: dict[tuple[str, OrderRole], list[Order]] = {}
     for order in orders.protective.values():
-        if order.is_relied_on:  # leaves out those that are being canceled
+        if order.counts_as_protection:  # leaves out those that are being canceled
             by_entry_and_role.setdefault((order.protects, order.params.role), []).append(order)
 
     forget_closed_lots(desk, instrument)
     for entry_id, lot in list(orders.lots.items()):
+        # Once a lot is open, its stop and take-profit follow those of the whole position, which may have moved.
         if lot.quantity != 0 and instrument.trade:
-            _copy_trade_levels(desk.book, instrument, instrument.trade, entry_id, desk.now)
+            _give_lot_the_trades_levels(desk.book, instrument, instrument.trade, entry_id, desk.now)
 
         # A lot that wants no protective order may still have one to cancel.
         wants_protection = lot.stop or lot.take_profit
@@ -45,7 +46,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
             cancel(desk, instrument, order, "position closed")
 
 
-def _copy_trade_levels(book: Book, instrument: InstrumentState, trade: Trade, entry_id: str, now: int) -> None:
+def _give_lot_the_trades_levels(book: Book, instrument: InstrumentState, trade: Trade, entry_id: str, now: int) -> None:
     """Give an open lot the stop and take-profit of the whole position. An add that came with a nearer stop keeps it."""
     lot = instrument.orders.lots[entry_id]
     stop = tighter_stop(lot.side, trade.stop, trade.stops_by_entry.get(entry_id))
@@ -104,7 +105,7 @@ def _move_to_level(
     if level is None:
         if current:
             cancel(desk, instrument, current, REMOVED)
-    elif not wait_for_backoff(desk, instrument, "move" if current else role):
+    elif not set_timer_if_backing_off(desk, instrument, "move" if current else role):
         # Before its first fill, a lot has the level that was approved with its entry.
         exit_kind = _exit_kind(trade, role, level) if lot.quantity != 0 else None
         place_protection(desk, instrument, entry_id, role, level, exit_kind, replaces=current.id if current else "")

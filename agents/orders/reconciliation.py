@@ -24,7 +24,7 @@ NOT_WANTED = "the strategy no longer wants it"
 CANNOT_WAIT = "the trade no longer waits for the auction"
 
 
-def wait_for_backoff(desk: Desk, instrument: InstrumentState, kind: BackoffKind) -> bool:
+def set_timer_if_backing_off(desk: Desk, instrument: InstrumentState, kind: BackoffKind) -> bool:
     """Set a timer if orders of this kind must wait after a rejection by the venue. Return whether they must."""
     backoff = instrument.orders.backoffs.get(kind)
     if backoff is None or backoff.until <= desk.now:
@@ -77,7 +77,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams
         if not (closes_all and must_close(desk, instrument)):
             return {}
         missing[market_exit] -= canceling_quantity
-    if orders.backoffs and wait_for_backoff(desk, instrument, "exit"):
+    if orders.backoffs and set_timer_if_backing_off(desk, instrument, "exit"):
         return {}
 
     # Less than the venue's lot size is sent only as the last of a position.
@@ -124,11 +124,14 @@ def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, D
 
 
 def _quantity_being_stopped(orders: Orders) -> Decimal:
-    """Return the quantity in the lots whose stop has begun to fill. Such a stop goes on as a market order."""
+    """Return the quantity in the lots whose stop has begun to fill. Such a stop goes on as a market order.
+
+    A stop that is being canceled no longer counts, unless the cancel is only because it has stalled.
+    """
     stopped_entry_ids = [
         order.protects
         for order in orders.protective.values()
-        if order.params.role == "stop" and order.has_filled and order.is_relied_on
+        if order.params.role == "stop" and order.has_filled and order.counts_as_protection
     ]
     return sum((lot.quantity for entry_id, lot in orders.lots.items() if entry_id in stopped_entry_ids), ZERO)
 
@@ -177,13 +180,18 @@ def reconcile_entries(desk: Desk, instrument: InstrumentState) -> list[OrderInte
     # one placed while the venue rejects entries, or the exits and stops that would close them.
     has_pending_cancel = orders.working and any(order.is_canceling for order in orders.working.values())
     is_backing_off = orders.backoffs and any(
-        wait_for_backoff(desk, instrument, role) for role in ("entry", "exit", "stop")
+        set_timer_if_backing_off(desk, instrument, role) for role in ("entry", "exit", "stop")
     )
-    if has_pending_cancel or is_backing_off or auctions.is_superseded(instrument):
+    if has_pending_cancel or is_backing_off:
         return []
 
+    # Nor does a goal enter anything if a newer target, which waits for its auction, is about to replace it.
+    if auctions.is_superseded(instrument):
+        return []
+
+    # An entry that the voters do not allow yet is left out, and tried again when their vote may have changed.
     if desk.has_voters:
-        return [entry for entry in missing if not _wait_for_vote(desk, entry)]
+        return [entry for entry in missing if not _hold_back_for_vote(desk, entry)]
     return missing
 
 
@@ -272,7 +280,7 @@ def _has_fitting_quantity(instrument: InstrumentState, order: Order, entry: Orde
 def _cancel_forbidden_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Cancel the working entries that a restriction or the vote forbids, or that would be left without a stop."""
     reason = desk.restriction_on(instrument, "stop", "close")  # one that stops new entries, or closes positions
-    are_stop_orders_rejected = instrument.orders.backoffs and wait_for_backoff(desk, instrument, "stop")
+    are_stop_orders_rejected = instrument.orders.backoffs and set_timer_if_backing_off(desk, instrument, "stop")
     if are_stop_orders_rejected:
         reason = "the venue refuses stops"
     for order in instrument.orders.working.values():
@@ -284,14 +292,15 @@ def _cancel_forbidden_entries(desk: Desk, instrument: InstrumentState) -> None:
             cancel(desk, instrument, order, VETOED)
 
 
-def _wait_for_vote(desk: Desk, entry: OrderIntent) -> bool:
+def _hold_back_for_vote(desk: Desk, entry: OrderIntent) -> bool:
     """Return whether an entry must wait for the voters. If so, set a timer for when that may have changed."""
     instrument = entry.instrument
 
     # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
     if entry.leg is instrument.goal.market_leg:
         if question_at := votes.premarket_question_at(desk, instrument):
-            # It is not postponed as well, or a portfolio's entries at other venues would miss their open.
+            # A postponed instrument holds back all entries of a portfolio. This wait lasts until shortly before the
+            # open, so it gets only a timer, or the entries at other venues would miss their own open.
             agenda.set_timer(desk, question_at, instrument)
             return True
         if vote_due_at := votes.entry_waits_until(desk, instrument):
@@ -301,7 +310,8 @@ def _wait_for_vote(desk: Desk, entry: OrderIntent) -> bool:
 
     if votes.allows_entry(desk, instrument, entry.leg.side):
         return False
-    if desk.book.strategy.mode == "advisory":  # the veto ends when the vote expires
+    # An advisory veto ends when the vote expires. In other modes the entry needs a new vote, which causes a decision.
+    if desk.book.strategy.mode == "advisory":
         agenda.set_timer(desk, instrument.signal.vote_ends_at, instrument)
     return True
 

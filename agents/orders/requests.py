@@ -37,13 +37,17 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     # The stop and the take-profit go into the log before their entry, so the executor never sees it without them.
     # They need its id, so its request is emitted first and then moved behind them.
     desk.events.pop()
-    if instrument.goal.timing:
+
+    # A target that was meant for an auction may have come too late for it.
+    intended_auction = instrument.goal.timing
+    if intended_auction:
         auctions.warn_of_missed_close(desk, instrument, request)
+
     if entry.stop:
         place_protection(desk, instrument, request.id, "stop", entry.stop)
     if entry.take_profit:
         place_protection(desk, instrument, request.id, "take_profit", entry.take_profit)
-    desk.events.append(request)
+    desk.events.append(request)  # now behind its stop and take-profit
 
 
 def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> OrderRequested:
@@ -74,7 +78,7 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
         max_cost=approval.max_cost,
         place_from=place_from,
         auction=auction,
-        on_news=_may_act_on_news(desk, instrument),
+        on_news=_may_know_more_than_last_price(desk, instrument),
         place_by=approval.place_by,
         expires_at=approval.expires_at,
         post_only=is_meant_to_rest and desk.book.execution.style == "post_only",
@@ -114,7 +118,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         reduce_only=True,
         place_from=place_from,
         auction=auction,
-        on_news=_may_act_on_news(desk, instrument),
+        on_news=_may_know_more_than_last_price(desk, instrument),  # a simulated venue then fills it at no older price
         exit_kind=approval.exit_kind,
     )
 
@@ -129,7 +133,8 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
     )
 
     # A target that was meant for an auction may have come too late for it.
-    if instrument.goal.timing:
+    intended_auction = instrument.goal.timing
+    if intended_auction:
         auctions.warn_of_missed_close(desk, instrument, request)
 
 
@@ -211,7 +216,7 @@ def cancel_entries(desk: Desk, instrument: InstrumentState, reason: str) -> None
             cancel(desk, instrument, order, reason)
 
 
-def _may_act_on_news(desk: Desk, instrument: InstrumentState) -> bool:
+def _may_know_more_than_last_price(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an order may be based on something newer than the last price: news, a person, or another program.
 
     A simulated venue does not fill such an order at a price from before that knowledge.

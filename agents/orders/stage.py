@@ -22,6 +22,7 @@ from quorum.schemas.events.execution import OrderAccepted
 __all__ = [
     "cancel_entries",
     "cancel_stalled",
+    "clear_rejection_backoffs",
     "forget_closed_lots",
     "is_at_rest",
     "on_adjustment",
@@ -29,7 +30,6 @@ __all__ = [
     "on_fill",
     "on_kill",
     "on_order_end",
-    "on_resume",
     "place_entry",
     "place_exit",
     "reconcile_entries",
@@ -65,6 +65,6 @@ def on_kill(instrument: InstrumentState) -> None:
     instrument.orders.stall_count = 0
 
 
-def on_resume(instrument: InstrumentState) -> None:
+def clear_rejection_backoffs(instrument: InstrumentState) -> None:
     """Forget the venue's rejections when an operator resumes the book, so that the orders are tried again at once."""
     instrument.orders.backoffs.clear()

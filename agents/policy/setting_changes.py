@@ -241,12 +241,12 @@ def _comparable(book: Book) -> object:
     """Return a book's settings as nested dicts, in which equal settings compare equal."""
     settings = msgspec.to_builtins(book, builtin_types=(Decimal,))  # decimals stay, so that 0.10 equals 0.1
 
-    # Instruments are compared by id. Their order counts only if the rule can see it.
+    # Instruments are compared by id. Their order counts only if the strategy can see it.
     settings["instruments"] = {instrument.pop("id"): instrument for instrument in settings["instruments"]}
     if _depends_on_instrument_order(book):
         settings["order of instruments"] = ", ".join(settings["instruments"])
 
-    # A file of code is compared as a whole, and not field by field.
+    # The dict of each Python file becomes one `Code` object, so that it is compared as a whole and not field by field.
     return with_code_as(settings, lambda code: code)
 
 

@@ -21,7 +21,14 @@ def way_of_asking(book: Book, voter_name: str) -> tuple[object, ...]:
     # A voter without a model is a program of the user's, which may read the prompt too.
     reads_prompt = model is None or model.reads_prompt
     prompt_digest = prompt.digest if prompt and reads_prompt else ""
-    return _model_settings(book, voter_name), prompt_digest, book.analysts.mask, book.features.bar_s, horizon_min(book)
+    hides_names_and_dates = book.analysts.mask  # `analysts` is the section of the settings about the voters
+    return (
+        _model_settings(book, voter_name),
+        prompt_digest,
+        hides_names_and_dates,
+        book.features.bar_s,
+        horizon_min(book),
+    )
 
 
 def horizon_min(book: Book) -> int:

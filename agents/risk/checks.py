@@ -58,6 +58,7 @@ class ChecksOutcome(Struct, frozen=True, gc=False):
 
 def restriction_rejection(desk: Desk, instrument: InstrumentState) -> Rejection | None:
     """Return a rejection if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
+    # Two kinds of restriction forbid entries: those that stop new ones, and those that also close positions.
     name = desk.restriction_on(instrument, "stop", "close")
     if not name:
         return None

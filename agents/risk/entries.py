@@ -145,7 +145,10 @@ def _approve_batch(
     headroom = Headroom(desk, equity)
     can_compete = len(desk.instrument_list) > 1
     allocation = _allocate_headroom(headroom, entries) if can_compete else Allocation()
-    reductions = {limit: headroom.oldest_reductions(limit) for limit in allocation.grants_by_limit}
+    # An entry that a limit cuts may wait for exits and cancels that are under way, counted from the oldest of them.
+    freeing_orders_by_limit = {
+        limit: headroom.oldest_orders_that_free_headroom(limit) for limit in allocation.grants_by_limit
+    }
     cash.assign_max_costs(desk, entries)
 
     sides_awaiting_answer = set()
@@ -155,7 +158,7 @@ def _approve_batch(
         if (instrument, entry.leg.side) in sides_awaiting_answer:
             continue
 
-        size = _size_unless_waiting(headroom, entry, allocation, reductions)
+        size = _size_unless_waiting(headroom, entry, allocation, freeing_orders_by_limit)
         outcome = approvals.obtain_approvals(desk, entry, size) if isinstance(size, ApprovedSize) else size
         if outcome is None:  # a person or the user's risk file has been asked
             sides_awaiting_answer.add((instrument, entry.leg.side))
@@ -189,13 +192,16 @@ def _allocate_headroom(headroom: Headroom, entries: list[OrderIntent]) -> Alloca
 
 
 def _size_unless_waiting(
-    headroom: Headroom, entry: OrderIntent, allocation: Allocation, reductions: dict[Limit, list[PendingReduction]]
+    headroom: Headroom,
+    entry: OrderIntent,
+    allocation: Allocation,
+    freeing_orders_by_limit: dict[Limit, list[PendingReduction]],
 ) -> ApprovedSize | Rejection:
     """Return the size that the limits allow an entry, or its rejection.
 
     If exits or cancels in other instruments are about to free headroom that it lacks, the entry is not cut. It is
-    rejected with `WAITING_FOR_EXITS`, for a limited time. `reductions` has the oldest such orders for each limit that
-    cannot fit all entries.
+    rejected with `WAITING_FOR_EXITS`, for a limited time. `freeing_orders_by_limit` has the oldest such orders for each
+    limit that cannot fit all entries.
     """
     desk = headroom.desk
     instrument = entry.instrument
@@ -204,7 +210,9 @@ def _size_unless_waiting(
 
     expects_more_headroom = False
     for limit, grants in allocation.grants_by_limit.items():
-        placed_times = [order.placed_at for order in reductions[limit] if order.instrument_name != instrument.name]
+        placed_times = [
+            order.placed_at for order in freeing_orders_by_limit[limit] if order.instrument_name != instrument.name
+        ]
         competes_for_limit = (instrument.name, entry.params.side) in grants
         if not (placed_times and competes_for_limit):
             continue
@@ -297,8 +305,10 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, allocation: Allocatio
     quantity = floor_to_step(notional * _LAST_DIGIT_TOLERANCE / unit_value, instrument.spec.lot_size)
     if is_too_small(instrument, quantity, order_price):
         min_quantity = _min_order_quantity(instrument.spec, order_price) or instrument.spec.lot_size
-        full_limits = _full_limits(rooms, min_quantity * unit_value, headroom.equity) if desk.limits.log_checks else ()
-        return _too_small_rejection(instrument.spec, headroom.equity, tightest, quantity, notional, full_limits)
+        exhausted_limits = (
+            _exhausted_limits(rooms, min_quantity * unit_value, headroom.equity) if desk.limits.log_checks else ()
+        )
+        return _too_small_rejection(instrument.spec, headroom.equity, tightest, quantity, notional, exhausted_limits)
 
     # The goal usually settles for the cut size. But a portfolio weight or a futures roll orders the rest later, if it
     # was cut by a limit whose headroom returns as orders fill, such as that on one order's size.
@@ -320,6 +330,8 @@ def _exposure_at_entry_price(desk: Desk, entry: OrderIntent) -> Exposure:
         price_above_market = params.trigger if params.side > 0 else None
     else:
         price_above_market = params.limit if params.side < 0 else None
+
+    # The exposure is valued at the higher of the market price and the one given here, so zero leaves the market price.
     return exposure_of(desk, entry.instrument, price_above_market or ZERO)
 
 
@@ -333,14 +345,15 @@ def _max_notional_at_fill(
             continue
 
         # A higher price may use this entry's share of a limit's spare headroom, but not that of simultaneous entries.
+        # The growth factor, which is at least 1, is the multiple of its notional that uses up that share.
         max_fill_notional = room.free_notional
-        if room.limit in allocation.price_tolerance:
-            max_fill_notional = min(max_fill_notional, entry_notional * allocation.price_tolerance[room.limit])
+        if room.limit in allocation.max_growth_factors:
+            max_fill_notional = min(max_fill_notional, entry_notional * allocation.max_growth_factors[room.limit])
         max_notional = min(max_notional, position_notional + max_fill_notional)
     return max_notional
 
 
-def _full_limits(rooms: list[LimitHeadroom], min_notional: Decimal, equity: Decimal) -> tuple[Checked, ...]:
+def _exhausted_limits(rooms: list[LimitHeadroom], min_notional: Decimal, equity: Decimal) -> tuple[Checked, ...]:
     """Return the limits that even the smallest order would break, each with the usage that it would then have."""
     return tuple(
         Checked(
@@ -360,11 +373,12 @@ def _too_small_rejection(
     tightest: Limit | None,
     quantity: Decimal,
     notional: Decimal,
-    full_limits: tuple[Checked, ...],
+    exhausted_limits: tuple[Checked, ...],
 ) -> Rejection:
     """Return the rejection of an entry that is below the venue's minimum.
 
-    It names the `tightest` limit that has cut the entry, or the venue's minimum if none has.
+    It names the `tightest` limit that has cut the entry, or the venue's minimum if none has. For the log, it also lists
+    the `exhausted_limits`, which even the smallest order would break.
     """
     if equity == 0:
         return Rejection("no equity is left")
@@ -375,7 +389,7 @@ def _too_small_rejection(
         # A quantity of 0 was rounded down from less than one lot.
         limit_name = "lot_size" if quantity == 0 else "min_notional"
         limit_value = getattr(spec, limit_name)
-    return Rejection("too small", limit_name, f"{plain(limit_value):f}", str(to_cent(notional)), full_limits)
+    return Rejection("too small", limit_name, f"{plain(limit_value):f}", str(to_cent(notional)), exhausted_limits)
 
 
 def _min_order_quantity(spec: Instrument, price: Decimal) -> Decimal:

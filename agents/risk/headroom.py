@@ -63,7 +63,7 @@ class Allocation(Struct, gc=False):
 
     grants_by_limit: dict[Limit, NotionalByEntry] = {}
     """The notional that each entry gets under each limit that cannot fit them all."""
-    price_tolerance: dict[Limit, Decimal] = {}
+    max_growth_factors: dict[Limit, Decimal] = {}
     """The factor by which all entries may grow before their fills, without breaking the limit together."""
 
 
@@ -74,7 +74,7 @@ class PendingReduction(NamedTuple):
     instrument_name: str
 
 
-class _Demand(Struct, gc=False):
+class _CombinedNeed(Struct, gc=False):
     """What simultaneous entries need of one limit. An entry is *flexible* until a tighter limit has fixed its size."""
 
     excess_usage: Decimal
@@ -144,16 +144,18 @@ class Headroom:
 
         # The tightest limit goes first. What its entries then cannot use under the other limits is left to the rest.
         while True:
-            open_limits = [limit for limit in self._usage_by_limit if limit not in grants_by_limit]
-            cut = self._deepest_cut(open_limits, requested | granted, granted, exposures)
+            unallocated_limits = [limit for limit in self._usage_by_limit if limit not in grants_by_limit]
+            notionals_after_cuts = requested | granted
+            cut = self._deepest_cut(unallocated_limits, notionals_after_cuts, fixed=granted, exposures=exposures)
             if cut is None:
                 break
             grants_by_limit[cut.limit] = cut.grants
             granted |= cut.grants
 
-        # Prices move before the fills, so several instruments must also share the headroom that is left.
-        price_tolerance = self._price_tolerance(requested | granted, exposures) if len(exposures) > 1 else {}
-        return Allocation(grants_by_limit, price_tolerance)
+        # Prices move before the fills, so several instruments must also share the headroom that is left. Under
+        # each limit, all their entries may grow by the same factor.
+        max_growth_factors = self._max_growth_factors(requested | granted, exposures) if len(exposures) > 1 else {}
+        return Allocation(grants_by_limit, max_growth_factors)
 
     def _deepest_cut(
         self, limits: list[Limit], notionals: NotionalByEntry, fixed: NotionalByEntry, exposures: Mapping[str, Exposure]
@@ -164,25 +166,29 @@ class Headroom:
         """
         deepest = None
         for limit in limits:
-            demand = self._demand(limit, notionals, fixed, exposures)
-            if demand.excess_usage <= ZERO or not demand.flexible_notionals:
+            combined_need = self._combined_need(limit, notionals, fixed, exposures)
+            if combined_need.excess_usage <= ZERO or not combined_need.flexible_notionals:
                 continue
 
             # The fraction is at most 1, because entries cannot give up more than they need.
-            fraction = demand.excess_usage / max(demand.excess_usage, demand.flexible_usage)
+            fraction = combined_need.excess_usage / max(combined_need.excess_usage, combined_need.flexible_usage)
             if deepest is None or fraction > deepest.fraction:
-                grants = {key: notionals[key] - fraction * need for key, need in demand.flexible_notionals.items()}
+                grants = {
+                    key: notionals[key] - fraction * need for key, need in combined_need.flexible_notionals.items()
+                }
                 deepest = _Cut(limit, fraction, grants)
         return deepest
 
-    def _price_tolerance(self, granted: NotionalByEntry, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
+    def _max_growth_factors(self, granted: NotionalByEntry, exposures: Mapping[str, Exposure]) -> dict[Limit, Decimal]:
         """Return, for each shared limit, the factor by which all simultaneous entries may grow before they break it.
 
         If each fills for no more than its `granted` notional times the factor, the limit holds however prices move.
         """
         factors = {}
         for limit in self._usage_by_limit:
-            spare_usage = max(-self._demand(limit, granted, {}, exposures).excess_usage, ZERO)
+            # The entries' excess over the limit is negative if they leave some of its headroom unused.
+            excess_usage = self._combined_need(limit, granted, fixed={}, exposures=exposures).excess_usage
+            spare_usage = max(-excess_usage, ZERO)
             granted_usage = ZERO
             for (name, side), notional in granted.items():
                 usage_per_notional = limit.usage_per_notional(exposures[name], side)
@@ -192,9 +198,9 @@ class Headroom:
                 factors[limit] = ONE + spare_usage / granted_usage
         return factors
 
-    def _demand(
+    def _combined_need(
         self, limit: Limit, notionals: NotionalByEntry, fixed: NotionalByEntry, exposures: Mapping[str, Exposure]
-    ) -> _Demand:
+    ) -> _CombinedNeed:
         """Return how much of a shared limit simultaneous entries need, and by how much that exceeds its headroom.
 
         An entry is flexible unless it is in `fixed`, where a tighter limit has already set its size.
@@ -219,9 +225,9 @@ class Headroom:
 
         total_usage = sum((need for need, _ in largest_need_by_name.values()), ZERO)
         flexible_usage = sum((need for need, is_flexible in largest_need_by_name.values() if is_flexible), ZERO)
-        return _Demand(total_usage - free_usage, flexible_usage, flexible_notionals)
+        return _CombinedNeed(total_usage - free_usage, flexible_usage, flexible_notionals)
 
-    def oldest_reductions(self, limit: Limit) -> list[PendingReduction]:
+    def oldest_orders_that_free_headroom(self, limit: Limit) -> list[PendingReduction]:
         """Return the oldest market exits or canceled entries that will free this limit, in at most two instruments.
 
         Two are enough, because an entry ignores only the reductions in its own instrument.

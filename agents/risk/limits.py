@@ -280,14 +280,18 @@ class LiquidationLimit(CashLimit):
         return
 
     def _reserve_rate(self, spec: Instrument, side: int) -> Decimal:
-        """Return the equity, per unit of notional, that surviving the adverse move needs beyond the initial margin."""
+        """Return the equity that a position needs beyond its initial margin, per unit of notional.
+
+        With that reserve it is not liquidated if the price moves against it by this limit's percentage.
+        """
         if not _is_cross_margined(spec):
             return ZERO
 
         # Equity must cover the loss, and then the maintenance margin. That margin follows the price, so the move
         # lowers it for a long and raises it for a short.
         maintenance_rate = _maintenance_margin_rate(spec)
-        cost_of_move = (1 - side * maintenance_rate) * self.value / 100
+        adverse_move_pct = self.value
+        cost_of_move = (1 - side * maintenance_rate) * adverse_move_pct / 100
         return maintenance_rate - _initial_margin_rate(spec) + cost_of_move
 
 

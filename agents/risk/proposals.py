@@ -84,14 +84,16 @@ def _entry_reason(desk: Desk, instrument: InstrumentState) -> str:
 
     # A manual trade owes nothing to the vote, and a goal that comes from the vote already has its reason.
     if vote is None or goal.is_manual or goal.source == "vote":
-        return _dated_text(instrument, goal.reason)
+        return _text_with_time_if_outdated(instrument, goal.reason)
 
     # The newer of the two has triggered the entry, and comes first. In mode `advisory` that is always the target,
     # because a vote can only veto there.
     is_triggered_by_vote = desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at
     vote_reason = votes.reason_of(vote)
     reasons = [vote_reason, goal.reason] if is_triggered_by_vote else [goal.reason, vote_reason]
-    return "; ".join(_dated_text(instrument, reason) for reason in reasons if reason.text)[:MAX_NOTE_CHARS]
+    return "; ".join(_text_with_time_if_outdated(instrument, reason) for reason in reasons if reason.text)[
+        :MAX_NOTE_CHARS
+    ]
 
 
 def _vote_id(instrument: InstrumentState, now: int) -> str:
@@ -111,6 +113,7 @@ def propose_exit(
 ) -> TradeProposed:
     """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
     goal = instrument.goal
+    # `exit_kind` names a stop, a time limit or another exit rule. It is None for a plain close, which no rule caused.
     reason, exit_kind = _exit_reason(desk, instrument, params)
 
     # An exit that a restriction forces, such as the kill switch, owes nothing to the goal.
@@ -121,10 +124,10 @@ def propose_exit(
         goal.cause if goal.cause and not is_forced else desk.cause,
         instrument=instrument.name,
         mode=desk.book.strategy.mode,
-        target="flat",
+        target="flat",  # every exit is proposed as "flat", even one that only reduces the position
         conviction=1.0,
         price=instrument.market.price or float(FINEST_TICK),  # the event needs a price, even before the first one
-        reason=_dated_text(instrument, reason),
+        reason=_text_with_time_if_outdated(instrument, reason),
         exit_kind=exit_kind,
         weight=None if is_forced else _wanted_weight(goal),
         consensus=reason.vote_id,
@@ -195,7 +198,7 @@ def _reason_for_wanting_less(instrument: InstrumentState, position_side: int) ->
 # Both
 
 
-def _dated_text(instrument: InstrumentState, reason: TradeReason) -> str:
+def _text_with_time_if_outdated(instrument: InstrumentState, reason: TradeReason) -> str:
     """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
     is_outdated = 0 < reason.given_at < instrument.primary.market.closed_at
     if not (reason.text and is_outdated):

@@ -99,7 +99,8 @@ def check_entries(
             continue
 
         # A leg whose limit order has ended unfilled is priced again with the next bar.
-        awaits_next_bar = instrument.market.closed_until < entry.leg.retry_bar_end_s
+        last_bar_end_s = instrument.market.closed_until
+        awaits_next_bar = last_bar_end_s < entry.leg.retry_bar_end_s
         if awaits_next_bar:
             instrument.watch_next_close()
             blocked_sides.append(side)

@@ -55,8 +55,8 @@ class Accounts(Struct):
     fills: RecentFills = field(default_factory=RecentFills)
     payments: RecentFills = field(default_factory=RecentFills)
     checksums: dict[str, int] = {}
-    """The checksums of an outside executor's newest fills and payments, by id. The sequencer forgets them sooner."""
+    """The checksums of a real executor's newest fills and payments, by id. The sequencer forgets them sooner."""
     mark_at: int = 0
     """The earliest time at which equity is next marked to market; 0 before the first clock event."""
     is_mark_scheduled: bool = field(default=True, name="wants_mark")
-    """Whether a timer is set for that mark."""
+    """Whether that mark needs no further timer: one is set, or the next clock event will begin the schedule."""

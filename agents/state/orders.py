@@ -59,7 +59,7 @@ class Order(Struct, gc=False):
     """Whether the order is being canceled because it did not finish closing the position."""
 
     @property
-    def is_relied_on(self) -> bool:
+    def counts_as_protection(self) -> bool:
         """Whether this stop or take-profit counts as protecting its lot: it is not being canceled, or has stalled.
 
         A stalled order has stopped filling while it was closing the position. It counts until its cancel is answered.

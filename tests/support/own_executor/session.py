@@ -60,7 +60,7 @@ BUGS = {
         "desk", 0, "agents.orders.stalls", "not (params.limit or order.awaits_auction_until)", "False"
     ),
     "exit-overtakes-the-stalled-stop": Bug(
-        "desk", 0, "agents.orders.reconciliation", "and order.is_relied_on", "and not order.is_canceling"
+        "desk", 0, "agents.orders.reconciliation", "and order.counts_as_protection", "and not order.is_canceling"
     ),
     "refused-fills-halt-nothing": Bug(
         "sequencer", 0, "streams.workers.sequencer.refused_fills", "if topic not in (FILLS, PAPER_FILLS) or", "if 1 or"

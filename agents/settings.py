@@ -7,7 +7,7 @@ from quorum.agents.accounts import stage as accounts
 from quorum.agents.breakers import board, strategy
 from quorum.agents.breakers import stage as breakers
 from quorum.agents.consensus import stage as consensus
-from quorum.agents.consensus.chart import PromptCharts
+from quorum.agents.consensus.chart import PromptDataNeeds
 from quorum.agents.delivery import deliver_all
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, conversions, sources
@@ -31,7 +31,7 @@ def new_desk(book: Book, began_at: int = 0) -> Desk:
     """Create the trading state of a new book. Raises QuorumError now for settings that would otherwise fail later."""
     desk = Desk(book, began_at)
     # Both calls are made for their errors: a prompt that the book cannot fill, or a damaged table of word vectors.
-    desk.cached(PromptCharts)
+    desk.cached(PromptDataNeeds)
     if texts.compares_by_similarity(desk.book):
         embedding_table()
     return desk

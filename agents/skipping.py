@@ -88,7 +88,7 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
     if open_calls:
         since = max(since, open_calls.last_started_at)
-        until = min(until, open_calls.unchanged_until)
+        until = min(until, open_calls.skip_checks_until)
 
     # The last decision has set the prices between which it needs no review.
     return QuietRange(instrument.min_quiet_price, instrument.max_quiet_price, since, until)
@@ -197,7 +197,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
 
     open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
     if open_calls:
-        scoring.widen_pending_range(open_calls, float(prices.max()), float(prices.min()))
+        scoring.buffer_high_low(open_calls, float(prices.max()), float(prices.min()))
 
     if desk.book.breakers.max_move_pct:
         # A tick cannot have occurred after it was observed, whatever its source's clock says.

@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from quorum.agents.consensus.chart import PromptCharts
+from quorum.agents.consensus.chart import PromptDataNeeds
 from quorum.agents.desk import Desk
 from quorum.agents.settings import new_desk
 from quorum.agents.state.snapshot import NEVER
@@ -144,7 +144,7 @@ class Backtest(Engine):
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
         reader = _reader(self.strategy)
-        names = (*self.desk.cached(PromptCharts).series, *(reader.inputs.graph.series if reader else ()))
+        names = (*self.desk.cached(PromptDataNeeds).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
             if reader and not n:

@@ -16,7 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.consensus import chart
-from quorum.agents.consensus.chart import PromptCharts
+from quorum.agents.consensus.chart import PromptDataNeeds
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, recompute_indicators
@@ -137,7 +137,7 @@ class Past:
                 _candles(self._less_dividends(bars, instrument.name, periods.bar_s), periods.bar_s),
             )
         self._continue_bars(desk)
-        if wanted := desk.cached(PromptCharts).bars_wanted:
+        if wanted := desk.cached(PromptDataNeeds).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
             for instrument, bars in zip(desk.instrument_list, tables, strict=False):
                 shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)

@@ -6,7 +6,7 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import PromptCharts, archived_readings
+from quorum.agents.consensus.chart import PromptDataNeeds, archived_readings
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.settings import new_desk
@@ -43,7 +43,7 @@ class WarmUpBuilder:
         """
         desk = new_desk(book)
         self._book = book
-        self._chart = desk.cached(PromptCharts)
+        self._chart = desk.cached(PromptDataNeeds)
         strategy = CodeHost(desk, load).strategy
         self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from quorum.agents.consensus import second_round, tally
-from quorum.agents.consensus.briefing import with_briefs
+from quorum.agents.consensus.briefing import with_prompt_changes_per_model
 from quorum.agents.desk import Desk
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.trials import panel_of
@@ -14,7 +14,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 def ask(desk: Desk, draft: QuestionAsked) -> None:
     """Send a question to the models that it names. If it names none, ask the cheap screening model, or else all."""
     # An outage may have begun while the question waited for a document search.
-    if _is_skipped_in_backlog(draft, desk.now, desk.breakers.catching_up_until):
+    if _is_skipped_after_outage(draft, desk.now, desk.breakers.catching_up_until):
         return
 
     screening_model = desk.book.analysts.screen
@@ -50,11 +50,11 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
 
     The models must answer `reserved_ns` before the vote ends, which leaves that time for a second round.
     """
-    question = replace(with_briefs(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
+    question = replace(with_prompt_changes_per_model(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
 
-    # An outage may have begun since the screening model was asked. The question is then not sent, but its vote is still
-    # opened, and ends without answers.
-    if _is_skipped_in_backlog(draft, desk.now, desk.breakers.catching_up_until):
+    # A question may have waited for the cheap screening model's answer, and the book may since have had an outage.
+    # While it catches up, no model call is paid for. The vote is still opened, and ends without answers.
+    if _is_skipped_after_outage(draft, desk.now, desk.breakers.catching_up_until):
         tally.expect_votes(desk, draft)
         return question
 
@@ -69,7 +69,7 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
     return asked
 
 
-def _is_skipped_in_backlog(draft: QuestionAsked, now: int, catching_up_until: int) -> bool:
+def _is_skipped_after_outage(draft: QuestionAsked, now: int, catching_up_until: int) -> bool:
     """Return whether a question is not sent because the book is catching up after an outage.
 
     A vote would then cost money, and open no position. A person's request is still answered.

@@ -13,7 +13,7 @@ from quorum.schemas.events.verdicts import Brief, OpinionPart, PromptPart, Quest
 from quorum.schemas.voter_inputs import INPUTS
 
 
-def with_briefs(book: Book, draft: QuestionAsked) -> QuestionAsked:
+def with_prompt_changes_per_model(book: Book, draft: QuestionAsked) -> QuestionAsked:
     """Return a question with a `Brief` (a change to the shared prompt) for each model that is asked differently."""
     briefs = [_brief_for(book, model, draft.prompt) for model in draft.models]
     return replace(draft, briefs=tuple([brief for brief in briefs if brief]))

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.consensus.figures import FIGURES, history_needed_ns
-from quorum.agents.consensus.slots import sources_of
+from quorum.agents.consensus.slots import placeholder_sources_of
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import merge_into_bar
 from quorum.agents.instrument import InstrumentState
@@ -27,22 +27,24 @@ from quorum.series.quoted import QUOTED, of_quote
 
 RETURN_BARS = (1, 5, 20)
 """An instrument's return is compared with its market's over these numbers of bars."""
-BRIDGING_BARS = 20
-"""This many of the book's own bars are stored to bridge the wait for its warm-up history."""
+BARS_KEPT_UNTIL_HISTORY_ARRIVES = 20
+"""At least this many live bars are stored, to be appended to the warm-up history when that arrives."""
 
 
-class PromptCharts:
+class PromptDataNeeds:
     """Which candles and external series must be stored to fill the placeholders (slots) of a book's prompt."""
 
     def __init__(self, desk: Desk) -> None:
         """Work out what the prompt's placeholders need. Raises BookError if the book cannot supply it."""
         self.slots = frozenset(slot.name for slot in desk.book.slots)
-        self.sources = tuple(sources_of(desk.book))
+        self.placeholder_sources = tuple(placeholder_sources_of(desk.book))
+        """The data behind each placeholder for candles, an indicator or an external series."""
 
-        candle_counts = {desk.bar_s: BRIDGING_BARS} if self.sources else {}
+        # The warm-up history arrives after the first live bars. Those are kept, so that the two join without a gap.
+        candle_counts = {desk.bar_s: BARS_KEPT_UNTIL_HISTORY_ARRIVES} if self.placeholder_sources else {}
         if "market" in self.slots:
             candle_counts[desk.bar_s] = max(RETURN_BARS) + 1  # a return over n bars needs n + 1 closes
-        for source in self.sources:
+        for source in self.placeholder_sources:
             candle_counts[source.bar_s] = max(candle_counts.get(source.bar_s, 1), source.candle_count)
         self.candle_counts = candle_counts
         """By length in s, this many candles are stored. The length of the book's own bars comes first."""
@@ -52,7 +54,7 @@ class PromptCharts:
         self.bars_wanted = max(bar_counts, default=0)
         """This many of the book's bars fill every slot."""
 
-        self.series = tuple([source.series for source in self.sources if source.series])
+        self.series = tuple([source.series for source in self.placeholder_sources if source.series])
         """These external series must exist."""
 
         # A masked prompt hides which company it is about, and the company's figures would give that away.
@@ -65,7 +67,7 @@ class PromptCharts:
 def on_settings(desk: Desk, old_book: Book) -> None:
     """Drop the stored candles that prompts no longer need under new settings, or all if the bar length has changed."""
     has_same_bars = old_book.features.bar_s == desk.bar_s
-    needed_lengths_s = desk.cached(PromptCharts).candle_counts if has_same_bars else {}
+    needed_lengths_s = desk.cached(PromptDataNeeds).candle_counts if has_same_bars else {}
 
     still_needed = {}
     for name, by_length in desk.voting.candles.items():
@@ -86,7 +88,7 @@ def candles_of(voting: Voting, instrument: InstrumentState, length_s: int) -> Re
 
 def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
     """Add a closed bar to the candles of each length that prompts show, unless the warm-up history had it already."""
-    for length_s, max_count in desk.cached(PromptCharts).candle_counts.items():
+    for length_s, max_count in desk.cached(PromptDataNeeds).candle_counts.items():
         candles = candles_of(desk.voting, instrument, length_s)
         closed = candles.closed
         if length_s == desk.bar_s:
@@ -105,7 +107,7 @@ def rebuild_candles(desk: Desk, instrument: InstrumentState, history: Sequence[C
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
     if not history:
         return
-    candle_counts = desk.cached(PromptCharts).candle_counts
+    candle_counts = desk.cached(PromptDataNeeds).candle_counts
     if not candle_counts:
         return
 
@@ -128,7 +130,7 @@ def record_past_split(desk: Desk, instrument_name: str, split_at: int) -> None:
 
     A number of shares that was reported before that split no longer fits the price, so prompts must not use it.
     """
-    if split_at != 0 and SHARES in desk.cached(PromptCharts).optional_series:
+    if split_at != 0 and SHARES in desk.cached(PromptDataNeeds).optional_series:
         desk.voting.past_splits[instrument_name] = split_at
 
 
@@ -151,13 +153,13 @@ def adjust_candles(voting: Voting, action: CorporateActionApplied) -> None:
 
 def store_reading(desk: Desk, reading: Reading) -> None:
     """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
-    charts = desk.cached(PromptCharts)
-    is_shown = reading.name in charts.series or reading.name in charts.optional_series
+    needs = desk.cached(PromptDataNeeds)
+    is_shown = reading.name in needs.series or reading.name in needs.optional_series
     concerns_book = reading.key == MARKET or reading.key in desk.instruments
     if is_shown and concerns_book:
         series_key = f"{reading.key}/{reading.name}"
-        earlier = desk.voting.readings.get(series_key, ())
-        desk.voting.readings[series_key] = _recent_revisions([*earlier, reading])
+        earlier = desk.voting.external_series_values.get(series_key, ())
+        desk.voting.external_series_values[series_key] = _recent_revisions([*earlier, reading])
 
 
 def store_series_event(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
@@ -181,8 +183,8 @@ def recent_readings(desk: Desk, instrument: InstrumentState, series_name: str) -
     # The others are published for the whole market, or for this instrument.
     readings = [
         *archived_readings(desk.series, series_name, instrument.index, instrument.name, desk.now),
-        *desk.voting.readings.get(f"{MARKET}/{series_name}", ()),
-        *desk.voting.readings.get(f"{instrument.name}/{series_name}", ()),
+        *desk.voting.external_series_values.get(f"{MARKET}/{series_name}", ()),
+        *desk.voting.external_series_values.get(f"{instrument.name}/{series_name}", ()),
     ]
     return _recent_revisions(readings) if readings else []
 

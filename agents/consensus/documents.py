@@ -130,7 +130,7 @@ def is_injection(text: str) -> bool:
     return score_injection(text).score >= MIN_FLAGGED_SCORE
 
 
-def ask_after_timeouts(desk: Desk) -> None:
+def ask_voters_if_search_timed_out(desk: Desk) -> None:
     """Send each question whose document search has timed out to the models, with the passages found so far."""
     searches = desk.voting.documents.searches
     timed_out = [question_id for question_id, search in searches.items() if search.timeout_at <= desk.now]

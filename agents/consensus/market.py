@@ -40,10 +40,12 @@ def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -
     constituents: Iterable[InstrumentState] = (
         [desk.instruments[benchmark]] if benchmark else _peers(desk.instrument_list, instrument, desk.now)
     )
+
+    # A constituent is left out if its last bar ended before the instrument's began: its returns cover other times.
     last_bar_start_s = candles_of(desk.voting, instrument, desk.bar_s).closed[-1].start
     constituent_returns = []
     for constituent in constituents:
-        if returns := _recent_returns(desk, constituent, stale_until_s=last_bar_start_s):
+        if returns := _recent_returns(desk, constituent, must_end_after_s=last_bar_start_s):
             constituent_returns.append(returns)
         if len(constituent_returns) == MAX_PEERS:
             break
@@ -55,8 +57,9 @@ def returns_section(desk: Desk, instrument: InstrumentState, price: PricePart) -
     market_returns = [
         fsum(returns[span] for returns in constituent_returns) / len(constituent_returns) for span in range(span_count)
     ]
+    price_event_id = price.cites  # each section names the event that it reflects
     return ReturnsPart(
-        cites=price.cites,
+        cites=price_event_id,
         observed_at=price.observed_at,
         market=benchmark,
         peers=0 if benchmark else len(constituent_returns),
@@ -74,13 +77,13 @@ def _peers(instrument_list: list[InstrumentState], instrument: InstrumentState, 
             yield other
 
 
-def _recent_returns(desk: Desk, instrument: InstrumentState, stale_until_s: int = 0) -> list[float]:
+def _recent_returns(desk: Desk, instrument: InstrumentState, must_end_after_s: int = 0) -> list[float]:
     """Return an instrument's returns over each span of `RETURN_BARS` that its stored bars cover, shortest first.
 
-    The list is empty if its last bar had ended by `stale_until_s`, or if a starting price is not positive.
+    The list is empty if its last bar had ended by `must_end_after_s`, or if a starting price is not positive.
     """
     bars = candles_of(desk.voting, instrument, desk.bar_s).closed
     start_prices = [bars[-1 - span].close for span in RETURN_BARS if span < len(bars)]
-    if not start_prices or min(start_prices) <= 0.0 or bars[-1].end <= stale_until_s:
+    if not start_prices or min(start_prices) <= 0.0 or bars[-1].end <= must_end_after_s:
         return []
     return [bars[-1].close / start_price - 1.0 for start_price in start_prices]

@@ -66,7 +66,7 @@ def record_verdict(desk: Desk, verdict: VerdictGiven) -> None:
 
     # The voter's call has the same start and horizon as the baseline, which measures the plain price move.
     _open_baseline_call(desk.book, desk.voting, instrument, verdict, desk.now)
-    baseline = _baseline_call(desk.book, instrument, verdict.id, verdict.question, desk.now)
+    baseline = _call_on_price_move(desk.book, instrument, verdict.id, verdict.question, desk.now)
     voters_call = replace(baseline, model=verdict.model, action=verdict.action, confidence=verdict.confidence)
     _open_call(desk.voting.outcomes, voters_call)
 
@@ -77,10 +77,13 @@ def record_vote_result(desk: Desk, result: ConsensusReached | ConsensusFailed) -
     A failed vote counts as a HOLD, which takes back the vote's earlier call if that has not started.
     """
     instrument = desk.instruments.get(result.instrument)
-    if instrument is None or result.question.startswith(ANALYSIS):
+    if instrument is None:  # the vote was about the portfolio, or its instrument has left the book
+        return
+    if result.question.startswith(ANALYSIS):  # an analysis that a person has requested is not scored
         return
 
-    call = _baseline_call(desk.book, instrument, result.id, result.question, desk.now)
+    # The call has the start and the horizon of any other that is made now, but the vote's answer.
+    call = _call_on_price_move(desk.book, instrument, result.id, result.question, desk.now)
     call.model = VOTE_NAME
     if isinstance(result, ConsensusFailed):
         call.action = "HOLD"
@@ -102,10 +105,10 @@ def _open_baseline_call(
     outcomes = voting.outcomes
     newest_first = reversed(_calls_about(outcomes, instrument.name).open)
     if not any(call.question == verdict.question for call in newest_first):
-        _open_call(outcomes, _baseline_call(book, instrument, verdict.id, verdict.question, now))
+        _open_call(outcomes, _call_on_price_move(book, instrument, verdict.id, verdict.question, now))
 
 
-def _baseline_call(book: Book, instrument: InstrumentState, call_id: str, question_id: str, now: int) -> Call:
+def _call_on_price_move(book: Book, instrument: InstrumentState, call_id: str, question_id: str, now: int) -> Call:
     """Build a BUY of no model, made now, which measures the price move over the horizon that questions name."""
     return Call(
         id=call_id,
@@ -145,7 +148,9 @@ def _open_call(outcomes: OutcomesState, call: Call) -> None:
     outcomes.call_count += 1
     calls = _calls_about(outcomes, call.instrument)
     calls.open.append(call)
-    calls.unchanged_until = 0  # the next price may start it
+
+    # The call is measured from the next price that could be traded, so that price must not be skipped.
+    calls.skip_checks_until = 0
 
 
 def apply_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed_bars: Sequence[Candle]) -> None:
@@ -197,9 +202,12 @@ def publish_finished(desk: Desk) -> list[Call]:
     # Outcomes are published in the order in which their calls were made.
     all_finished.sort(key=attrgetter("number"))
     for call in all_finished:
-        if call.is_scored and call.model == NO_MODEL:
+        if not call.is_scored:  # a HOLD, or an answer that a newer one took back, is neither right nor wrong
+            continue
+        is_baseline = call.model == NO_MODEL  # it belongs to no voter, and only measures the move after a question
+        if is_baseline:
             _publish_price_move(desk, call)
-        elif call.is_scored:
+        else:
             _publish_outcome(desk, call)
 
     if all_finished and outcomes.scorecards.first_week_ends_at <= desk.now:
@@ -220,7 +228,7 @@ def _publish_price_move(desk: Desk, baseline: Call) -> None:
         started_at=baseline.started_at,
         ended_at=baseline.ended_at,
         return_pct=baseline.return_pct,
-        opens=baseline.day_opens,
+        opens=baseline.returns_at_day_opens,
     )
     baseline.outcome_id = measured.id
 
@@ -298,7 +306,7 @@ def restore_past_calls(
 
     questions_with_baseline = set[str]()
     for past in past_calls:
-        baseline = _baseline_call(book, instrument, past.id, past.question, now)
+        baseline = _call_on_price_move(book, instrument, past.id, past.question, now)
         baseline = replace(baseline, made_at=past.made_at, tradable_from=past.made_at, horizon_ns=past.horizon_ns)
         voters_call = replace(
             baseline,
@@ -333,8 +341,10 @@ def rescore(desk: Desk, instrument: InstrumentState, corrected_bars: Sequence[Ca
     for span in spans:
         if span.ended_at > first_tradable_at:
             scoring.advance_calls(replayed, span, instrument.clock)
-    scoring.flush_pending_range(replayed)
-    scoring.flush_pending_range(calls)
+
+    # For speed, the highs and lows of recent prices wait in a buffer. Each call gets them before any is replaced.
+    scoring.apply_buffered_high_low(replayed)
+    scoring.apply_buffered_high_low(calls)
 
     # Each copy replaces its original, and will be published again, unless both have finished with the same outcome.
     revised_by_number = {}
@@ -362,7 +372,8 @@ def correct_for_late_action(desk: Desk, instrument: InstrumentState, action: Cor
     if calls is None:
         return
 
-    scoring.flush_pending_range(calls)
+    # Each call's high and low must be up to date before they are corrected.
+    scoring.apply_buffered_high_low(calls)
     for call in [*calls.revisable, *calls.open]:
         if _was_running_at(call, action.occurred_at):
             _adjust_call(call, action, instrument.market.price)
@@ -393,13 +404,13 @@ def _adjust_call(call: Call, action: CorporateActionTaken, market_price: float) 
     call.start_price *= price_factor
 
     # The returns at the opens since the action were measured from the unadjusted starting price.
-    day_opens = []
-    for day in call.day_opens:
+    returns_at_day_opens = []
+    for day in call.returns_at_day_opens:
         if day.at >= action.occurred_at:
-            day_opens.append(replace(day, return_pct=(100.0 + day.return_pct) / price_factor - 100.0))
+            returns_at_day_opens.append(replace(day, return_pct=(100.0 + day.return_pct) / price_factor - 100.0))
         else:
-            day_opens.append(day)
-    call.day_opens = tuple(day_opens)
+            returns_at_day_opens.append(day)
+    call.returns_at_day_opens = tuple(returns_at_day_opens)
 
     # The high and the low mix old and new prices. Only the first and the last price are certain.
     last_price = call.end_price or market_price
@@ -410,5 +421,5 @@ def _adjust_call(call: Call, action: CorporateActionTaken, market_price: float) 
 def _replace_open_calls(desk: Desk, calls: InstrumentCalls, new_open_calls: Sequence[Call]) -> None:
     """Replace an instrument's open calls, and have the outcomes of those that are over published."""
     calls.open = sorted(new_open_calls, key=attrgetter("number"))
-    calls.unchanged_until = 0  # the next price must look at each call
+    calls.skip_checks_until = 0  # the next price must look at each call
     _request_publication(desk)

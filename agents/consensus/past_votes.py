@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import PromptCharts
+from quorum.agents.consensus.chart import PromptDataNeeds
 from quorum.agents.desk import Desk
 from quorum.agents.policy.ways_of_asking import way_of_asking
 from quorum.agents.state.consensus import Call, QuestionsState
@@ -21,7 +21,7 @@ def votes_key(model: str, instrument_name: str) -> str:
 
 def record_vote(desk: Desk, verdict: VerdictGiven) -> None:
     """Store a model's vote to show in its later prompts. The reasoning is dropped, as it could carry an injection."""
-    prompt_placeholders = desk.cached(PromptCharts).slots
+    prompt_placeholders = desk.cached(PromptDataNeeds).slots
     if "votes" not in prompt_placeholders:  # no prompt would show it
         return
     concerns_book = verdict.model in desk.book.asked and verdict.instrument in desk.instruments
@@ -74,6 +74,7 @@ def on_settings(desk: Desk, old_book: Book) -> None:
         model for model in old_book.asked if way_of_asking(old_book, model) != way_of_asking(desk.book, model)
     }
     past_votes = desk.voting.questions.past_votes
-    for key, votes in list(past_votes.items()):
+    for model_and_instrument, votes in list(past_votes.items()):
+        # Each list has the votes of only one model, on one instrument.
         if any(vote.model in changed_models for vote in votes):
-            del past_votes[key]
+            del past_votes[model_and_instrument]

@@ -16,7 +16,7 @@ from quorum.agents import agenda
 from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import request_passages
 from quorum.agents.consensus.prompt import digest_of, instruction_of
-from quorum.agents.consensus.requested import as_requested
+from quorum.agents.consensus.requested import adapt_to_personal_request
 from quorum.agents.consensus.schedule import next_question_at
 from quorum.agents.consensus.sections import prompt_sections
 from quorum.agents.desk import Desk
@@ -53,6 +53,8 @@ Trigger = Literal["cadence", "news", "entry", "request"]
 """What has caused a question. `cadence` is the schedule."""
 FEED_START_NS = 5 * NS_PER_MIN
 """After a downtime, a question that it has delayed waits this long for the feeds."""
+_UNSET_UNTIL_SCHEDULES_ARE_BUILT = NEVER
+"""The timer of the questions has this value while a calendar lacks its schedule, as in a new book."""
 
 
 def on_settings(desk: Desk, old_book: Book) -> None:
@@ -65,7 +67,8 @@ def on_settings(desk: Desk, old_book: Book) -> None:
     calendars = desk.cached(_instruments_by_calendar)
     questions.schedules = {name: schedule for name, schedule in questions.schedules.items() if name in calendars}
     if len(questions.schedules) < len(calendars):
-        questions.due = NEVER  # `ask_on_schedule` then adds the missing schedules
+        # At the next clock event, `ask_on_schedule` sees this, adds the missing schedules and sets the timer.
+        questions.due = _UNSET_UNTIL_SCHEDULES_ARE_BUILT
 
 
 def _schedule_settings(book: Book) -> tuple[object, ...]:
@@ -107,7 +110,7 @@ def ask_on_schedule(desk: Desk) -> None:
         return
 
     # A new book has no schedules yet, and new settings may have dropped some. Each trading calendar needs one.
-    if questions.due == NEVER:
+    if questions.due == _UNSET_UNTIL_SCHEDULES_ARE_BUILT:
         for calendar_name, instrument_names in names_by_calendar.items():
             calendar = desk.instruments[instrument_names[0]].calendar
             first_at = next_question_at(desk.book, calendar, earliest=desk.now + 1)
@@ -141,21 +144,24 @@ def _next_check_at(desk: Desk, schedule: QuestionSchedule) -> int:
     ):
         return next_poll_at
 
-    # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
+    # A feed may be down for hours, so it is not polled. Its next price calls `wake_question_waiting_for_feed`.
     last_chance_at = schedule.next_at - _time_to_answer_ns(desk.book)
     return max(last_chance_at, next_poll_at)
 
 
-def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
+def wake_question_waiting_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     """Request a clock event if a scheduled question waits for this instrument's feed, which has just sent a price."""
     questions = desk.voting.questions
     schedule = questions.schedules.get(instrument.spec.calendar)
     if not (schedule and instrument.name in schedule.awaiting_price):
         return
 
-    # A question that polls for a late bar gets its clock event soon enough.
+    # Nothing is asked while the book catches up after an outage.
     can_ask_at = max(desk.now, desk.breakers.catching_up_until)
-    if questions.due > can_ask_at + BAR_POLL_NS:
+
+    # The timer is brought forward, unless it fires soon anyway to poll for a late bar. Its clock event ends the wait.
+    timer_at = questions.due
+    if timer_at > can_ask_at + BAR_POLL_NS:
         questions.due = can_ask_at
         agenda.decide_by(desk, can_ask_at)
 
@@ -386,12 +392,14 @@ def _ask_about_instrument(
     """Ask about one instrument, unless an entry would be rejected anyway for lack of similar past trades."""
     sections: Sequence[PromptPart] = prompt_sections(desk, instrument)
     if request:
-        sections = list(as_requested(desk.texts, instrument, sections, request))
+        sections = list(adapt_to_personal_request(desk.texts, instrument, sections, request))
     draft = _draft_question(desk, instrument.name, sections, trigger)
     _mark_shown(desk.voting, desk.texts, draft)
 
     # A vote that could change nothing is not paid for. It is logged as screened out, with the models that were spared.
-    if desk.book.spares_questions and is_unfamiliar(desk, instrument):
+    skips_unfamiliar_entries = desk.book.spares_questions
+    if skips_unfamiliar_entries and is_unfamiliar(desk, instrument):
+        unasked_models = desk.book.asked  # all that the book would have asked
         desk.emit(
             QuestionScreened,
             instrument.name,
@@ -400,7 +408,7 @@ def _ask_about_instrument(
             question=draft.question,
             model="",
             confidence=0.0,
-            spared=desk.book.asked,
+            spared=unasked_models,
         )
     else:
         _submit(desk, draft)

@@ -15,7 +15,7 @@ from quorum.schemas.events.parts import AccountPart, TermsPart
 from quorum.schemas.events.verdicts import PromptPart, TextPart
 
 
-def as_requested(
+def adapt_to_personal_request(
     texts: Texts, instrument: InstrumentState, sections: Sequence[PromptPart], request: AnalysisRequested
 ) -> Iterator[PromptPart]:
     """Yield a prompt's sections, adapted to a person who asks off schedule and about an account of their own."""

@@ -54,20 +54,23 @@ def advance_calls(calls: InstrumentCalls, span: PriceSpan, clock: Clock) -> bool
     """Start, update and end an instrument's open calls with the next bar or tick. Return whether any is over now."""
     # A shortcut for speed. Most prices come after every call's start, and before any call ends or sees a new day. They
     # can only change the calls' highs and lows, so they are gathered once for all.
-    if span.ended_at < calls.unchanged_until and span.began_at >= calls.last_started_at:
-        widen_pending_range(calls, span.high, span.low)
+    if span.ended_at < calls.skip_checks_until and span.began_at >= calls.last_started_at:
+        buffer_high_low(calls, span.high, span.low)
         return False
 
     # Otherwise each call gets the prices gathered so far, and then this span. It may start and end in the same span.
-    flush_pending_range(calls)
+    apply_buffered_high_low(calls)
     unfinished = [call for call in calls.open if not call.is_over]
-    _start_calls([call for call in unfinished if call.awaited_start_price], span, clock)
+    unstarted = [call for call in unfinished if call.awaited_start_price != ""]
+    _start_calls(unstarted, span, clock)
     for call in unfinished:
-        if not (call.awaited_start_price or call.is_superseded):
+        # A call that starts together with a newer one of its voter is superseded. That alone makes it `is_over`.
+        has_started = call.awaited_start_price == ""
+        if has_started and not call.is_superseded:
             _advance_call(call, span)
     still_unfinished = [call for call in unfinished if not call.is_over]
 
-    calls.unchanged_until = _next_change_at(still_unfinished, span.began_at)
+    calls.skip_checks_until = _next_change_at(still_unfinished, span.began_at)
     calls.last_started_at = max((call.started_at for call in still_unfinished), default=0)
     return len(still_unfinished) < len(unfinished)
 
@@ -114,39 +117,39 @@ def _advance_call(call: Call, span: PriceSpan) -> None:
     call.low = min(call.low, span.low if is_within_call else span.close)
 
     # A baseline call, which measures the plain price move, also records the return at each new UTC day's open.
-    if call.model == NO_MODEL and len(call.day_opens) < MAX_ITEMS:
-        last_open_at = call.day_opens[-1].at if call.day_opens else call.started_at
+    if call.model == NO_MODEL and len(call.returns_at_day_opens) < MAX_ITEMS:
+        last_open_at = call.returns_at_day_opens[-1].at if call.returns_at_day_opens else call.started_at
         is_new_day = span.began_at // NS_PER_DAY > last_open_at // NS_PER_DAY
         if is_new_day:
             return_pct = 100.0 * (span.open / call.start_price - 1.0)
-            call.day_opens += (DayOpen(at=span.began_at, return_pct=return_pct),)
+            call.returns_at_day_opens += (DayOpen(at=span.began_at, return_pct=return_pct),)
 
     if span.ended_at >= call.horizon_ends_at:
         call.ended_at = span.ended_at
         call.end_price = span.close
 
 
-def widen_pending_range(calls: InstrumentCalls, high: float, low: float) -> None:
+def buffer_high_low(calls: InstrumentCalls, high: float, low: float) -> None:
     """Record, once for all of an instrument's open calls, the range of prices that neither start nor end one."""
-    calls.pending_high = max(calls.pending_high, high)
-    calls.pending_low = min(calls.pending_low, low)
+    calls.buffered_high = max(calls.buffered_high, high)
+    calls.buffered_low = min(calls.buffered_low, low)
 
 
-def flush_pending_range(calls: InstrumentCalls) -> None:
+def apply_buffered_high_low(calls: InstrumentCalls) -> None:
     """Copy the high and the low that an instrument's calls share for speed into each running call, and reset them."""
-    if calls.pending_high == -inf:  # no price has come since the last flush
+    if calls.buffered_high == -inf:  # no price has come since the buffer was last emptied
         return
     for call in calls.open:
         if not call.is_over:
-            call.high = max(call.high, calls.pending_high)
-            call.low = min(call.low, calls.pending_low)
-    calls.pending_high = -inf
-    calls.pending_low = inf
+            call.high = max(call.high, calls.buffered_high)
+            call.low = min(call.low, calls.buffered_low)
+    calls.buffered_high = -inf
+    calls.buffered_low = inf
 
 
 def adjust_prices(calls: InstrumentCalls, price_factor: float) -> None:
     """Adjust the running calls for a split or a dividend, so that it is not scored as a price move."""
-    flush_pending_range(calls)
+    apply_buffered_high_low(calls)  # those prices are from before the action too, so they must be adjusted as well
     for call in calls.open:
         if not call.is_over:
             call.start_price *= price_factor

@@ -29,7 +29,7 @@ def on_settings(desk: Desk, old_book: Book) -> None:
     screen.due = earliest_deadline(screen.unanswered.values())
 
 
-def record_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> None:
+def end_question_or_ask_voters(desk: Desk, answer: VerdictGiven | VerdictFailed) -> None:
     """End a question if the screening model sees nothing to do. Otherwise, or if it failed, ask the other models."""
     settings = desk.book.analysts
     screening_model = settings.screen
@@ -55,7 +55,7 @@ def record_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> None:
     )
 
 
-def escalate_overdue(desk: Desk) -> None:
+def ask_voters_if_screening_timed_out(desk: Desk) -> None:
     """Ask the other models each question on which the screening model has missed its deadline."""
     screen = desk.voting.screen
     overdue = [question_id for question_id, question in screen.unanswered.items() if question.deadline_at <= desk.now]

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from quorum.agents.consensus import tally
-from quorum.agents.consensus.briefing import with_briefs
+from quorum.agents.consensus.briefing import with_prompt_changes_per_model
 from quorum.agents.consensus.prompt import digest_of
 from quorum.agents.consensus.tally import VoteResult
 from quorum.agents.desk import Desk
@@ -93,7 +93,7 @@ def _send_second_question(
         desk.alert("warning", "a question has no room for its second round, so its vote fails; lower text.max_texts")
     elif not is_in_backlog and desk.now < deadline_at:
         # A brief adapts the shared prompt to one model's role and inputs.
-        desk.publish(with_briefs(desk.book, draft), SECOND_ROUND + first_question.id)
+        desk.publish(with_prompt_changes_per_model(desk.book, draft), SECOND_ROUND + first_question.id)
 
 
 def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from quorum.agents import valuation
-from quorum.agents.consensus.chart import PromptCharts, candles_of, recent_readings
+from quorum.agents.consensus.chart import PromptDataNeeds, candles_of, recent_readings
 from quorum.agents.consensus.figures import is_upcoming, valuation_ratios, value_a_year_before
 from quorum.agents.consensus.market import returns_section
 from quorum.agents.consensus.past_votes import votes_key
@@ -94,25 +94,29 @@ def _price_section(desk: Desk, instrument: InstrumentState) -> PricePart:
 
 def _placeholder_sections(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
     """Yield the sections that fill the placeholders (slots) of the book's prompt, apart from the price and the news."""
-    charts = desk.cached(PromptCharts)
-    if context := _context_fields(desk.book, instrument, charts.slots, desk.now):
+    needs = desk.cached(PromptDataNeeds)
+
+    # The terms of the vote are its time, horizon, costs and the like. They cite the same market event as the price.
+    if context := _context_fields(desk.book, instrument, needs.slots, desk.now):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **context)
 
     # A placeholder for candles, an indicator or an external series may name another instrument than the question's.
-    for source in charts.sources:
+    for source in needs.placeholder_sources:
         subject = instrument if source.instrument_index is None else desk.instrument_list[source.instrument_index]
         section = _series_section(desk, source, subject) if source.series else _candles_section(desk, source, subject)
         if section:
             yield section
 
-    if "market" in charts.slots and (returns := returns_section(desk, instrument, price)):
+    if "market" in needs.slots and (returns := returns_section(desk, instrument, price)):
         yield returns
-    has_external_series = bool(desk.series or desk.voting.readings)
+
+    # A company's figures come from external series, archived or live. Without a slot for them, this yields nothing.
+    has_external_series = bool(desk.series or desk.voting.external_series_values)
     if has_external_series:
         yield from _fundamentals_sections(desk, instrument)
-    if "account" in charts.slots:
+    if "account" in needs.slots:
         yield _account_section(desk, instrument.routed_listing, price)
-    if "votes" in charts.slots:
+    if "votes" in needs.slots:
         for model in desk.book.asked:
             yield from desk.voting.questions.past_votes.get(votes_key(model, price.instrument), ())
 
@@ -211,7 +215,7 @@ def _candles_section(desk: Desk, source: SlotSource, instrument: InstrumentState
         return ValuePart(cites=event_id, observed_at=observed_at, slot=source.slot, value=value, masked=masked_value)
 
     opens, highs, lows, closes, volumes, starts_s = (table.T + 0.0).tolist()  # adding 0.0 turns -0.0 into 0.0
-    shows_dates = source.bar_s >= DAY_S and "time" in desk.cached(PromptCharts).slots
+    shows_dates = source.bar_s >= DAY_S and "time" in desk.cached(PromptDataNeeds).slots
     return CandlesPart(
         cites=event_id,
         observed_at=observed_at,
@@ -264,7 +268,7 @@ def _series_section(desk: Desk, source: SlotSource, instrument: InstrumentState)
 
 def _fundamentals_sections(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
     """Yield the prompt's sections with a company's reported figures, its valuation and its next earnings date."""
-    figure_by_series = desk.cached(PromptCharts).figures
+    figure_by_series = desk.cached(PromptDataNeeds).figures
     if not figure_by_series:
         return
 

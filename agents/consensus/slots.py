@@ -43,10 +43,10 @@ class SlotSource(NamedTuple):
     """This is the name of the external series, if the placeholder shows one."""
 
 
-def sources_of(book: Book) -> Iterator[SlotSource]:
+def placeholder_sources_of(book: Book) -> Iterator[SlotSource]:
     """Yield the data source of each placeholder (slot) for candles, an indicator or a series in a book's prompt.
 
-    Raises BookError if the book cannot supply one.
+    One for a longer timeframe is left out if there is none. Raises BookError if the book cannot supply any other.
     """
     instrument_names = tuple([instrument.id for instrument in book.instruments])
     for slot in book.slots:
@@ -58,7 +58,7 @@ def sources_of(book: Book) -> Iterator[SlotSource]:
             source = _slot_source(slot, instrument_names, book.features.bar_s)
         except (TypeError, ValueError, ArithmeticError) as error:
             raise BookError(f"analysts.prompt: {placeholder}: {error}") from None
-        if source is None:
+        if source is None:  # it asks for the next longer timeframe, and the book's bars have none
             continue
 
         # The mask disguises prices by rescaling them, which cannot be done to an arbitrary external series.
@@ -118,16 +118,21 @@ def _expression_source(expression: str, instrument_names: tuple[str, ...], bar_s
 
     # The expression is compiled, for any one instrument, into a graph of computations that shows what it reads.
     graph = Graph(instrument_names[:1], bar_s)
-    result_node = graph.number(expression, series, timeframe=0)  # on bars of `bar_s`; it must give one number per bar
+    result_node = graph.add_number_series(expression, series, timeframe=0)  # 0 stands for bars of `bar_s`
 
     # A prompt can show an external series only by itself: with no computation on it, and no default value.
-    external_series_defaults = list(graph.series.values())
+    default_by_external_series = graph.series
+    external_series_defaults = list(default_by_external_series.values())
     is_plain_external_series = len(graph.nodes) == 1 and external_series_defaults == [None]
     if is_plain_external_series:
         return SlotSource(expression, instrument_index, bar_s, candle_count=0, series=graph.nodes[0].name)
 
-    reads_more_than_candles = graph.reads("member", "tone", "published", "position") or graph.dividends
-    if reads_more_than_candles:
+    # An indicator is computed from one instrument's stored candles, so it can read nothing else.
+    reads_other_instruments = graph.reads("member")
+    reads_news_sentiment = graph.reads("tone")
+    reads_external_series = graph.reads("published")
+    reads_position_or_dividends = graph.reads("position") or graph.dividends
+    if reads_other_instruments or reads_news_sentiment or reads_external_series or reads_position_or_dividends:
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
     candle_count = _candles_needed(graph, result_node, bar_s)
     return SlotSource(expression, instrument_index, bar_s, candle_count, indicator=series)

@@ -47,7 +47,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed_bar
     for bar in closed_bars:
         chart.add_bar(desk, instrument, bar)
     if desk.has_late_bars:  # only then can a question be waiting for a feed
-        questions.end_wait_for_feed(desk, instrument)
+        questions.wake_question_waiting_for_feed(desk, instrument)
 
 
 def on_event(desk: Desk, event: Event) -> Sequence[VoteResult]:  # noqa: C901 - one case for each kind of event
@@ -86,12 +86,14 @@ def publish_outcomes(desk: Desk) -> None:
 
 def on_timer(desk: Desk) -> Sequence[VoteResult]:
     """Ask the questions that are due, and return the results of the votes that new answers or a deadline decide."""
-    documents.ask_after_timeouts(desk)
+    # A question may first wait for passages from the book's documents, and then for the screening model's answer.
+    # If either is overdue, the question goes on without it.
+    documents.ask_voters_if_search_timed_out(desk)
     if desk.book.analysts.models:
         questions.ask_on_schedule(desk)
         if desk.book.analysts.when == "entry":
             questions.ask_before_entries(desk)
-    screen.escalate_overdue(desk)
+    screen.ask_voters_if_screening_timed_out(desk)
     return [*second_round.begin_overdue(desk), *tally.close_due(desk)]
 
 
@@ -121,11 +123,13 @@ def _on_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[Vot
     # In a second round a model has heard the others. So only its first answer counts towards its accuracy.
     if isinstance(answer, VerdictGiven) and not answer.is_second_round:
         outcomes.record_verdict(desk, answer)
-        rounds.record_verdict(desk.book, desk.voting, desk.rollout, answer)
+        rounds.record_verdict_for_trials(desk.book, desk.voting, desk.rollout, answer)
         past_votes.record_vote(desk, answer)
 
     results = [*tally.count_answer(desk, answer), *second_round.begin_if_answered(desk, answer.question)]
-    screen.record_answer(desk, answer)
+
+    # If the answer is the screening model's, it decides whether the other models are asked at all.
+    screen.end_question_or_ask_voters(desk, answer)
     agenda.retry_postponed(desk)  # entries may have waited for this vote
     return results
 

@@ -9,7 +9,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import (
     MIN_SHOWN_DELAY_S,
     instruments_concerned,
-    is_about_other_subject,
+    is_filed_under_unknown_key,
     retention_min,
 )
 from quorum.agents.instrument import InstrumentState
@@ -26,7 +26,7 @@ HEADLINE_POINTS = 3
 """A story gets these points of relevance for naming the instrument in its headline."""
 BODY_POINTS = 1
 """It gets these for naming the instrument only in its body."""
-TAGGED_POINTS = 2
+FILED_UNDER_INSTRUMENT_POINTS = 2
 """It gets these if it is filed under the instrument or the whole market."""
 MAX_SOURCE_POINTS = 3
 """Each source of a story adds a point, up to this many. Further sources only break ties."""
@@ -107,7 +107,7 @@ def _story_section(desk: Desk, story: Story, last_read_number: int) -> TextPart:
         source=original.source,
         text=original.text,
         sentiment=original.sentiment,
-        about=original.key if is_about_other_subject(desk, original.key) else "",
+        about=original.key if is_filed_under_unknown_key(desk, original.key) else "",
         retellings=len(retellings),
         last_headline=newest_headline if newest_headline != original.headline else "",
         is_old=original.number <= last_read_number,
@@ -193,7 +193,7 @@ def _rank(desk: Desk, first_text: QuotableText, last_read_number: int) -> Rank:
     is_already_read = first_text.number <= last_read_number
 
     # A new filing by the company itself ranks highest. Once read, it ranks as a repeat, still above other old stories.
-    is_filing_of_instrument = first_text.is_filing and not is_about_other_subject(desk, first_text.key)
+    is_filing_of_instrument = first_text.is_filing and not is_filed_under_unknown_key(desk, first_text.key)
     if is_filing_of_instrument:
         return Rank.REPEAT if is_already_read else Rank.FILING
     if is_routine(first_text.headline):
@@ -207,10 +207,13 @@ def _rank(desk: Desk, first_text: QuotableText, last_read_number: int) -> Rank:
 
 
 def _relevance(desk: Desk, instrument: InstrumentState, first_text: QuotableText, sources: Collection[str]) -> float:
-    """Score how much a story matters to an instrument: by its sources, its tag, and where it names the instrument."""
+    """Score how much a story matters to an instrument: by its sources, how it is filed, and where it names it."""
     points = min(len(sources), MAX_SOURCE_POINTS)
-    if not is_about_other_subject(desk, first_text.key):
-        points += TAGGED_POINTS
+
+    # A feed files each text under a key, such as a symbol. The caller has already dropped those that are filed under
+    # another of the book's instruments. So any key that the book knows is this instrument's, or the whole market's.
+    if not is_filed_under_unknown_key(desk, first_text.key):
+        points += FILED_UNDER_INSTRUMENT_POINTS
 
     mention_offset = desk.cached(_mention_finders)[instrument.name].find(first_text.text)
     if mention_offset is not None:

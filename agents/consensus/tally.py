@@ -289,7 +289,10 @@ def _close_if_decided(
 ) -> Sequence[VoteResult]:
     """Close a question if its result is certain. Return that result, after those of the questions it supersedes."""
     tally = desk.voting.tally
-    if question.round == "first":  # a second round may follow
+
+    # Only a book that allows a second round has a "first" one; an ordinary question has the round "only". A first
+    # round decides nothing until `second_round` ends it, which it does by that round's deadline.
+    if question.round == "first":
         return ()
     if question_id not in tally.open_questions:  # a newer question has just superseded it
         return ()
@@ -299,6 +302,8 @@ def _close_if_decided(
 
     del tally.open_questions[question_id]
     superseded = list(_supersede_older(desk, question)) if type(result) is ConsensusReached else []
+
+    # The timer moves on to the next deadline among the questions that are still open.
     tally.due = earliest_deadline(tally.open_questions.values(), lower_bound=tally.due)
     return [*superseded, result]
 

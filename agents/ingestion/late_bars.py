@@ -74,8 +74,9 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
         trading_ns_between = instrument.clock.age
 
         # Every feed gets time to deliver the bars that ended during a downtime.
-        may_be_catching_up = is_just_after_downtime and market.closed_until != 0
-        if may_be_catching_up and trading_ns_between(market.closed_until * NS_PER_S, caught_up_at) >= bar_ns:
+        last_closed_bar_end_s = market.closed_until  # 0 before the first bar
+        may_be_catching_up = is_just_after_downtime and last_closed_bar_end_s != 0
+        if may_be_catching_up and trading_ns_between(last_closed_bar_end_s * NS_PER_S, caught_up_at) >= bar_ns:
             return True
 
         # Only a feed of live bars is awaited. One that also missed the previous bar must not delay every decision.

@@ -172,7 +172,8 @@ def record_bars(desk: Desk, block: BarBlock) -> None:
         for bar in earlier_bars:
             update_indicators(desk, market, bar)
 
-        # Only the last bar sets the prices. `record_regular_bar` takes the price before it from `market.price`.
+        # `update_indicators` has left the close of the last but one bar in `market.close`. It becomes the last price,
+        # so that `record_regular_bar` stores it as the price before the last bar.
         market.price = market.close
         closed_at = min(last_moment_at, last_bar.end * NS_PER_S)
         record_regular_bar(desk, market, last_row, last_bar, last_bar.start, closed_at)
@@ -190,14 +191,15 @@ def record_ticks(market: MarketState, frame: Frame, row_indexes: Ints, prices: F
     _, _, _, occurred_at, observed_at, _, _ = market.row
     market.priced_at = occurred_at
     market.seen_at = observed_at
-    market.bar_delay = 0
+    market.bar_delay = 0  # this says how late the bar with the last price arrived, and a tick is no bar
 
     is_quote = frame.kind[row_indexes] == QUOTE
     if is_quote.any():
         market.quote = frame.row(row_indexes[is_quote].item(-1))
 
     # Quotes build a bar only while there are no trades.
-    bar_prices = prices[~is_quote] if market.source == FROM_TRADES else prices
+    are_bars_built_from_trades = market.source == FROM_TRADES
+    bar_prices = prices[~is_quote] if are_bars_built_from_trades else prices
     forming_bar = market.forming
     if forming_bar and len(bar_prices) > 0:
         forming_bar.high = max(forming_bar.high, float(bar_prices.max()))

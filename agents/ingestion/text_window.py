@@ -48,7 +48,7 @@ def instruments_concerned(desk: Desk, key: str) -> Collection[str]:
     return desk.cached(_instruments_by_text_key).get(key) or desk.instruments
 
 
-def is_about_other_subject(desk: Desk, key: str) -> bool:
+def is_filed_under_unknown_key(desk: Desk, key: str) -> bool:
     """Return whether a text's key names something other than the book's instruments or the market as a whole."""
     return key != MARKET and key not in desk.cached(_instruments_by_text_key)
 

@@ -7,7 +7,13 @@ same price move, so together they count as one outcome. Asking more often theref
 from collections.abc import Iterator
 
 from quorum.agents.desk import Desk
-from quorum.agents.rollout.trials import NEXT_STAGE, change_stage, incumbent_of, promotion_objection, reset_timer
+from quorum.agents.rollout.trials import (
+    NEXT_STAGE,
+    change_stage,
+    incumbent_of,
+    promotion_objection,
+    schedule_next_scoring,
+)
 from quorum.agents.state.consensus import Call, InstrumentCalls, Voting
 from quorum.agents.state.rollout import RolloutState, Round, Trial, TrialQuestion
 from quorum.agents.state.track_record import (
@@ -33,21 +39,22 @@ def add_question(desk: Desk, asked: QuestionAsked) -> None:
 
         # Questions that are open at the same time form one round.
         if not trial.open_rounds or asked.observed_at >= trial.open_rounds[-1].first_deadline_at:
-            _open_round(desk, model, trial, asked)
+            _open_scoring_round(desk, model, trial, asked)
         current_round = trial.open_rounds[-1]
         current_round.questions[asked.question] = TrialQuestion(asked.instrument, asked.deadline_at)
         current_round.last_deadline_at = max(current_round.last_deadline_at, asked.deadline_at)
-        reset_timer(desk.rollout)
+        schedule_next_scoring(desk.rollout)
 
 
-def _open_round(desk: Desk, candidate: str, trial: Trial, first_question: QuestionAsked) -> None:
+def _open_scoring_round(desk: Desk, candidate: str, trial: Trial, first_question: QuestionAsked) -> None:
     """Begin a new round of questions on which a model on trial is scored."""
     now = first_question.observed_at
     clock = desk.instruments[first_question.instrument].clock
 
     # A round that begins less than a horizon after the last one sees much the same price move. So it counts as only
     # that share of an outcome.
-    horizon_min = max(desk.book.strategy.bias_ttl_min, desk.bar_s // 60)  # no move shorter than a bar can be seen
+    vote_lifetime_min = desk.book.strategy.bias_ttl_min  # a call is scored over the time for which a vote holds
+    horizon_min = max(vote_lifetime_min, desk.bar_s // 60)  # no move shorter than a bar can be seen
     since_last_round_ns = clock.age(trial.last_round_at, now)
     weight = min(1.0, since_last_round_ns / (horizon_min * NS_PER_MIN))
 
@@ -56,7 +63,7 @@ def _open_round(desk: Desk, candidate: str, trial: Trial, first_question: Questi
     trial.open_rounds.append(Round(incumbent=incumbent, first_deadline_at=first_question.deadline_at, weight=weight))
 
 
-def record_verdict(book: Book, voting: Voting, rollout: RolloutState, verdict: VerdictGiven) -> None:
+def record_verdict_for_trials(book: Book, voting: Voting, rollout: RolloutState, verdict: VerdictGiven) -> None:
     """Record the first timely answer of a model on trial, or of the model that it would replace.
 
     The verdict must already have been recorded as a call.
@@ -64,23 +71,24 @@ def record_verdict(book: Book, voting: Voting, rollout: RolloutState, verdict: V
     for candidate, open_round, question in _rounds_with_question(rollout, verdict.question):
         is_compared = verdict.model in (candidate, open_round.incumbent)
         is_late = verdict.observed_at > question.deadline_at
-        has_answered_before = verdict.model in question.sides
+        has_answered_before = verdict.model in question.side_by_model
         if not is_compared or is_late or has_answered_before:
             continue
 
         action, _ = voting.tally.effective_answer(verdict, book.consensus)
-        question.sides[verdict.model] = SIDES[action]
+        question.side_by_model[verdict.model] = SIDES[action]
 
-        # The round waits for the outcome of a BUY or a SELL. A reused answer has made no new call, so none will come.
+        # The scoring round is put off until a BUY or a SELL has its outcome. A reused answer has made no new call, so
+        # no outcome will come.
         open_calls = voting.outcomes.calls.get(question.instrument, InstrumentCalls()).open
         has_made_call = bool(open_calls) and open_calls[-1].id == verdict.id
         if action != "HOLD" and has_made_call:
             question.unscored_calls[verdict.id] = verdict.model
-        reset_timer(rollout)
+        schedule_next_scoring(rollout)
 
 
 def record_outcome(rollout: RolloutState, call: Call) -> None:
-    """Record the direction of the price over a finished call, in each round of a trial that waits for it."""
+    """Record the direction of the price over a finished call, in each scoring round that waits for it."""
     for _, _, question in _rounds_with_question(rollout, call.question):
         model = question.unscored_calls.pop(call.id, None)
         if not model:
@@ -88,8 +96,10 @@ def record_outcome(rollout: RolloutState, call: Call) -> None:
 
         # A call that was superseded before its start has no score. Like a HOLD, it is neither right nor wrong.
         return_pct = call.return_pct if call.is_scored else 0.0
-        question.moves[model] = (return_pct > 0.0) - (return_pct < 0.0)  # 1 for up, -1 for down
-        reset_timer(rollout)
+        question.price_direction_by_model[model] = (return_pct > 0.0) - (return_pct < 0.0)  # 1 up, -1 down
+
+        # A round is scored once all its calls have outcomes, and this may have been the last.
+        schedule_next_scoring(rollout)
 
 
 def _rounds_with_question(rollout: RolloutState, question_id: str) -> Iterator[tuple[str, Round, TrialQuestion]]:
@@ -106,18 +116,22 @@ def on_timer(desk: Desk) -> Iterator[ModelStageChanged]:
         return
     for candidate, trial in desk.rollout.trials.items():
         while trial.open_rounds and trial.open_rounds[0].closes_at <= desk.now:
-            yield from _close_round(desk, candidate, trial, trial.open_rounds.pop(0))
-    reset_timer(desk.rollout)
+            yield from _close_scoring_round(desk, candidate, trial, trial.open_rounds.pop(0))
+    schedule_next_scoring(desk.rollout)
 
 
-def _close_round(desk: Desk, candidate: str, trial: Trial, finished: Round) -> Iterator[ModelStageChanged]:
-    """Add a round to a trial model's track record, emit its score, and yield the change of stage that it earns."""
+def _close_scoring_round(desk: Desk, candidate: str, trial: Trial, finished: Round) -> Iterator[ModelStageChanged]:
+    """Add a round to a trial model's track record, emit its score, and yield the change of stage that it earns.
+
+    A scoring round is the questions that were asked together. Its weight is the share of one independent outcome that
+    it counts as: less than 1 if it follows the last round so closely that both see much the same price move.
+    """
     record = trial.record
     questions = finished.questions.values()
 
     # If the incumbent has not answered either, the miss is excused as an outage.
-    has_answered = all(candidate in question.sides for question in questions)
-    has_incumbent_answered = all(finished.incumbent in question.sides for question in questions)
+    has_answered = all(candidate in question.side_by_model for question in questions)
+    has_incumbent_answered = all(finished.incumbent in question.side_by_model for question in questions)
     if has_answered or has_incumbent_answered:
         record.record_attendance(has_answered=has_answered)
 
@@ -126,7 +140,7 @@ def _close_round(desk: Desk, candidate: str, trial: Trial, finished: Round) -> I
     new_outcomes = record.add(results, finished.weight)
     if finished.incumbent == incumbent_of(desk, candidate):
         record.compare_with_incumbent(results, finished.weight)
-        trial.outcomes_in_stage += new_outcomes
+        trial.weighted_outcomes_in_rollout_stage += new_outcomes
 
     performance = record.performance()
     objection = promotion_objection(desk, candidate)
@@ -179,9 +193,9 @@ def _question_result(question: TrialQuestion, candidate: str, incumbent: str) ->
     """Return how a model on trial and its incumbent did on one question. A missing answer counts as HOLD."""
     return TrialOutcome(
         instrument=question.instrument,
-        side=question.sides.get(candidate, 0),
-        move=question.moves.get(candidate, 0),
-        incumbent_score=question.sides.get(incumbent, 0) * question.moves.get(incumbent, 0),
+        side=question.side_by_model.get(candidate, 0),
+        move=question.price_direction_by_model.get(candidate, 0),
+        incumbent_score=question.side_by_model.get(incumbent, 0) * question.price_direction_by_model.get(incumbent, 0),
     )
 
 

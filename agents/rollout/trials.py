@@ -37,7 +37,7 @@ class Panel(NamedTuple):
     """The answers of these models are scored, but are no votes."""
 
 
-def _replaced_by_candidate(desk: Desk) -> dict[str, str]:
+def _candidate_to_original_voter(desk: Desk) -> dict[str, str]:
     """Map each model on trial to the voter that it would replace, in the order of the settings."""
     return {candidate.model: candidate.replaces for candidate in desk.book.rollout.candidates}
 
@@ -45,7 +45,8 @@ def _replaced_by_candidate(desk: Desk) -> dict[str, str]:
 def ensure_trials(desk: Desk) -> dict[str, Trial]:
     """Start a trial for each candidate model in the settings that has none yet, and return all trials by model."""
     trials = desk.rollout.trials
-    new_candidates = [model for model in desk.cached(_replaced_by_candidate) if model not in trials]
+    candidates = desk.cached(_candidate_to_original_voter).keys()
+    new_candidates = [model for model in candidates if model not in trials]
     if new_candidates:
         trials |= {model: Trial(version=version_of(desk.book, model)) for model in new_candidates}
         _restart_outdated_comparisons(desk)
@@ -66,7 +67,8 @@ def on_settings(desk: Desk, old_book: Book) -> Iterator[ModelStageChanged]:
             if all(question.instrument in desk.instruments for question in open_round.questions.values())
         ]
 
-        if model not in desk.cached(_replaced_by_candidate):
+        is_still_candidate = model in desk.cached(_candidate_to_original_voter)
+        if not is_still_candidate:
             yield change_stage(desk, model, "removed", "it is no longer among rollout.candidates")
             del trials[model]
         elif model not in old_candidates:
@@ -82,7 +84,7 @@ def on_settings(desk: Desk, old_book: Book) -> Iterator[ModelStageChanged]:
                 trial.compared_with = ""
 
     _restart_outdated_comparisons(desk)
-    reset_timer(desk.rollout)
+    schedule_next_scoring(desk.rollout)
 
 
 def _trial_settings(book: Book, model: str) -> tuple[object, ...]:
@@ -93,12 +95,12 @@ def _trial_settings(book: Book, model: str) -> tuple[object, ...]:
 
 def incumbent_of(desk: Desk, candidate: str) -> str:
     """Return the model that a model on trial must beat: the one that now has the vote which it would take over."""
-    replaced_by_candidate = desk.cached(_replaced_by_candidate)
-    original_voter = replaced_by_candidate[candidate]
+    candidate_to_original_voter = desk.cached(_candidate_to_original_voter)
+    original_voter = candidate_to_original_voter[candidate]
 
     # Candidates that come earlier in the settings may already have won that vote. The last of them has it.
     incumbent = original_voter
-    for other, replaced in replaced_by_candidate.items():
+    for other, replaced in candidate_to_original_voter.items():
         if other == candidate:
             break
         if replaced == original_voter and desk.rollout.trials[other].stage == "full":
@@ -108,25 +110,25 @@ def incumbent_of(desk: Desk, candidate: str) -> str:
 
 def successor_of(book: Book, candidate: str, with_full_vote: Container[str]) -> str:
     """Return the newer trial model that has fully taken over this trial model's vote, or an empty string."""
-    replaced_by_candidate = {other.model: other.replaces for other in book.rollout.candidates}
+    candidate_to_original_voter = {other.model: other.replaces for other in book.rollout.candidates}
     # Of several candidates for one vote, the last in the settings has priority.
-    for other, replaced in reversed(replaced_by_candidate.items()):
+    for other, replaced in reversed(candidate_to_original_voter.items()):
         if other == candidate:
             break
-        if replaced == replaced_by_candidate[candidate] and other in with_full_vote:
+        if replaced == candidate_to_original_voter[candidate] and other in with_full_vote:
             return other
     return ""
 
 
 def _restart_outdated_comparisons(desk: Desk) -> None:
     """Reset the lead of each trial model whose incumbent has changed. A lead over one says nothing about another."""
-    for candidate in desk.cached(_replaced_by_candidate):
+    for candidate in desk.cached(_candidate_to_original_voter):
         trial = desk.rollout.trials[candidate]
         incumbent = incumbent_of(desk, candidate)
         incumbent_with_version = f"{incumbent} {version_of(desk.book, incumbent)}"
         if trial.compared_with != incumbent_with_version:
             trial.compared_with = incumbent_with_version
-            trial.outcomes_in_stage = 0.0
+            trial.weighted_outcomes_in_rollout_stage = 0.0
             trial.is_announced_promotable = False
             trial.record.lead_over_incumbent = 0.0
             trial.record.lead_drawdown = 0.0
@@ -137,10 +139,10 @@ def promotion_objection(desk: Desk, candidate: str) -> str:
     trial = ensure_trials(desk)[candidate]
     if trial.stage not in NEXT_STAGE:
         return "it has a full vote" if trial.stage == "full" else "it was stopped"
-    return why_not_promotable(trial.record, round(trial.outcomes_in_stage), desk.book.rollout)
+    return why_not_promotable(trial.record, round(trial.weighted_outcomes_in_rollout_stage), desk.book.rollout)
 
 
-def reset_timer(rollout: RolloutState) -> None:
+def schedule_next_scoring(rollout: RolloutState) -> None:
     """Set the timer for the next scoring of the models on trial. Each one's rounds are scored oldest first."""
     oldest_rounds = [trial.open_rounds[0] for trial in rollout.trials.values() if trial.open_rounds]
     rollout.due = min([oldest.closes_at for oldest in oldest_rounds], default=NEVER)
@@ -175,9 +177,11 @@ def change_stage(desk: Desk, candidate: str, stage: Stage, reason: str, operator
     """Move a model on trial to another rollout stage, such as shadow mode or a full vote, and emit the change."""
     trial = desk.rollout.trials[candidate]
     trial.stage = stage
-    trial.outcomes_in_stage = 0.0
+
+    # Each promotion must be earned with new scored calls. Overlapping ones count as fractions, hence the float.
+    trial.weighted_outcomes_in_rollout_stage = 0.0
     trial.is_announced_promotable = False
-    trial.is_demoted_by_operator = False
+    trial.is_demoted_by_operator = False  # after an operator's demotion, the caller sets it again
 
     # A model that wins or loses a full vote changes whom the later candidates for that vote must beat.
     _restart_outdated_comparisons(desk)
@@ -201,20 +205,23 @@ def panel_of(desk: Desk, question_id: str) -> Panel:
     """
     analysts = desk.book.analysts
     trials = ensure_trials(desk)
-    replaced_by_candidate = desk.cached(_replaced_by_candidate)
+    candidate_to_original_voter = desk.cached(_candidate_to_original_voter)
 
     # If several candidates for one vote may vote on this question, the last in the settings does.
     substitutes = {}
-    for candidate, replaced in replaced_by_candidate.items():
+    for candidate, replaced in candidate_to_original_voter.items():
         stage = trials[candidate].stage
         if _votes_on(question_id, candidate, stage, desk.book.rollout.share_pct):
             substitutes[replaced] = candidate
     voters = tuple([substitutes.get(model, model) for model in analysts.models])
 
+    # The screening model has been asked before the others. If it is also a voter, that answer is its vote.
+    screening_model = analysts.screen
+    asked = [model for model in analysts.models if model != screening_model]
+
     # A candidate and the model that it replaces are both asked, so that they are compared on the same questions.
-    asked = [model for model in analysts.models if model != analysts.screen]
-    asked += [candidate for candidate in replaced_by_candidate if trials[candidate].stage != "stopped"]
-    compared = (*replaced_by_candidate, *replaced_by_candidate.values())
+    asked += [candidate for candidate in candidate_to_original_voter if trials[candidate].stage != "stopped"]
+    compared = (*candidate_to_original_voter, *candidate_to_original_voter.values())
     shadows = [model for model in compared if model not in voters]
     return Panel(voters, tuple(asked), tuple(shadows))
 

@@ -177,9 +177,9 @@ class Call(msgspec.Struct, kw_only=True):
     start_price: float = field(default=0.0, name="price")
     """It is adjusted for later splits and dividends."""
     high: float = 0.0
-    """`high` and `low` are the extremes since the start, apart from those still pending in `InstrumentCalls`."""
+    """`high` and `low` are the extremes since the start, apart from those still buffered in `InstrumentCalls`."""
     low: float = 0.0
-    day_opens: tuple[DayOpen, ...] = field(default=(), name="opens")
+    returns_at_day_opens: tuple[DayOpen, ...] = field(default=(), name="opens")
     """A baseline call keeps its return at each later day's open here."""
     ended_at: int = 0
     end_price: float = 0.0
@@ -214,7 +214,7 @@ class Call(msgspec.Struct, kw_only=True):
     def unstarted(self) -> Call:
         """Return a copy of the call that has seen no price."""
         return msgspec.structs.replace(
-            self, awaited_start_price="open", is_superseded=False, started_at=0, day_opens=(), ended_at=0
+            self, awaited_start_price="open", is_superseded=False, started_at=0, returns_at_day_opens=(), ended_at=0
         )
 
 
@@ -222,11 +222,11 @@ class InstrumentCalls(msgspec.Struct):
     """The calls about one instrument, oldest first."""
 
     open: list[Call] = []
-    pending_high: float = field(default=-inf, name="high")
-    """For speed, the prices that count for all open calls are first gathered in `pending_high` and `pending_low`."""
-    pending_low: float = field(default=inf, name="low")
-    unchanged_until: int = field(default=0, name="next_end")
-    """No price before this time starts or ends a call, or opens a day."""
+    buffered_high: float = field(default=-inf, name="high")
+    """For speed, the prices that count for all open calls are first gathered in `buffered_high` and `buffered_low`."""
+    buffered_low: float = field(default=inf, name="low")
+    skip_checks_until: int = field(default=0, name="next_end")
+    """No price before this time starts or ends a call, or opens a day. So the calls need not be checked one by one."""
     last_started_at: int = field(default=0, name="last_start")
     revisable: list[Call] = field(default_factory=list, name="past")
     """These calls are over, but late data may still change their outcomes."""
@@ -252,7 +252,7 @@ class Voting(msgspec.Struct, kw_only=True):
     outcomes: OutcomesState = field(default_factory=OutcomesState)
     candles: dict[str, dict[int, RecentCandles]] = {}
     """Questions show these candles. The keys are the instrument, and then their length in s."""
-    readings: dict[str, list[Reading]] = {}
+    external_series_values: dict[str, list[Reading]] = field(default_factory=dict, name="readings")
     """Questions show these values of external series, oldest first. The key is `KEY/NAME`."""
     past_splits: dict[str, int] = {}
     """By instrument, this has the time of its last split before the book began, if it had one."""

@@ -13,9 +13,9 @@ class TrialQuestion(msgspec.Struct):
 
     instrument: str
     deadline_at: int
-    sides: dict[str, int] = {}
+    side_by_model: dict[str, int] = field(default_factory=dict, name="sides")
     """By model, this has the side of each answer that came on time. A HOLD is 0."""
-    moves: dict[str, int] = {}
+    price_direction_by_model: dict[str, int] = field(default_factory=dict, name="moves")
     """By model, this says how the price moved over its call: 1 for up and -1 for down."""
     unscored_calls: dict[str, str] = field(default_factory=dict, name="running")
     """This maps the id of each call that awaits its outcome to its model."""
@@ -46,7 +46,7 @@ class Trial(msgspec.Struct, kw_only=True):
     version: str
     stage: Stage = "shadow"
     record: TrackRecord = field(default_factory=TrackRecord)
-    outcomes_in_stage: float = field(default=0.0, name="in_stage")
+    weighted_outcomes_in_rollout_stage: float = field(default=0.0, name="in_stage")
     """This counts the outcomes since the stage began or the incumbent changed."""
     open_rounds: list[Round] = field(default_factory=list, name="rounds")
     """The oldest comes first, and they close in this order."""

@@ -132,10 +132,10 @@ class TrackRecord(msgspec.Struct, kw_only=True):
             accuracy=accuracy,
             low=max(0.0, accuracy - margin),
             high=min(1.0, accuracy + margin),
-            one_sided=baseline_accuracy,
+            one_sided=baseline_accuracy,  # of a model that always takes the same side
             lead=self.lead_over_incumbent,
             drawdown=self.score_drawdown,
-            lag=self.lead_drawdown,
+            lag=self.lead_drawdown,  # how far the lead has fallen from its peak
             rounds=self.rounds,
             missed=self.missed_rounds,
         )

@@ -23,7 +23,7 @@ class ColumnComputer:
     def __init__(self, bar_s: int, series: Mapping[str, Series]) -> None:
         """Raise TypeError or ValueError unless each series is a single number that follows from those bars."""
         graph = Graph([""], bar_s)
-        self.inputs = {name: graph.number(name, each, 0) for name, each in series.items()}
+        self.inputs = {name: graph.add_number_series(name, each, 0) for name, each in series.items()}
         if graph.timeframes[1:] or graph.reads("tone", "published", "position") or graph.dividends:
             raise ValueError(_OWN_BARS_ONLY)
         self.indicators = Indicators(graph)

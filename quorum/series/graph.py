@@ -159,7 +159,7 @@ class Graph:
             raise TypeError(f"`{name}` must be a finite number or an indicator, not this {type(value).__name__}")
         return value
 
-    def number(self, name: str, value: object, timeframe: int) -> NodeInput:
+    def add_number_series(self, name: str, value: object, timeframe: int) -> NodeInput:
         """Add a series to the graph. Raises TypeError unless it has a single number per bar."""
         found = self.argument(name, value, timeframe)
         if not isinstance(found, NodeInput) or not self.is_number(found):
@@ -181,7 +181,7 @@ class Graph:
             case "column":
                 found = self.add(Node("tone", detail, timeframe, ()))
             case "average":
-                terms = self.number("of", inner, timeframe), *series.arguments[1:]
+                terms = self.add_number_series("of", inner, timeframe), *series.arguments[1:]
                 seed = self.add(Node("seed", "seed", timeframe, terms, (0.0, 0.0)))
                 found = self.add(Node("average", "an average", timeframe, (seed, *terms)))
             case "position":  # on the book's own bars, so that a longer one's high from before the fill is no peak
@@ -189,7 +189,7 @@ class Graph:
             case "published":
                 found = self._published(inner, detail, timeframe)
             case "window":
-                arguments = self.number(name, inner, timeframe), detail
+                arguments = self.add_number_series(name, inner, timeframe), detail
                 found = self.add(Node("window", "window", timeframe, arguments, (nan,) * detail))
             case "field":
                 found = self._field(self._input(name, inner, timeframe), detail)
@@ -198,9 +198,9 @@ class Graph:
             case "of":
                 found = self._for(self._input(name, inner, timeframe), place_of(detail, self.instruments))
             case "across":
-                found = self._of_members(self.number(name, inner, timeframe))
+                found = self._of_members(self.add_number_series(name, inner, timeframe))
             case "single":
-                found = self.number("of", inner, timeframe)
+                found = self.add_number_series("of", inner, timeframe)
             case "score":
                 score, shares = score_and_shares(series.arguments)
                 found = self._input(name, score, timeframe)

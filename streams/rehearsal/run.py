@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 from msgspec import structs
 
-from quorum.agents.consensus.chart import PromptCharts
+from quorum.agents.consensus.chart import PromptDataNeeds
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
@@ -50,7 +50,7 @@ def rehearse(
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
 
         # A replay reads fundamentals beside its journal, so a rehearsal could not give the same result.
-        prompt_charts = strategy.desk.cached(PromptCharts)  # the strategy runs on a replica of the book's desk
+        prompt_charts = strategy.desk.cached(PromptDataNeeds)  # the strategy runs on a replica of the book's desk
         fundamentals = prompt_charts.optional_series  # a prompt's only optional series are company figures
         if any(isinstance(event, SeriesPublished) and event.name in fundamentals for event in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
@@ -90,7 +90,7 @@ def _rehearsal_strategy(book: Book, settings: BacktestOptions) -> RehearsalStrat
 
     # The series in `QUOTED`, such as the spread, are computed from the journal's quotes. Any other is imported.
     strategy = RehearsalStrategy(book)
-    used_series = {*strategy.host.series, *strategy.desk.cached(PromptCharts).series}
+    used_series = {*strategy.host.series, *strategy.desk.cached(PromptDataNeeds).series}
     if used_series.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
 

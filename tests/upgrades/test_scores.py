@@ -78,7 +78,7 @@ def test_an_open_round_of_a_rollout_closes_without_its_answers():
     question = {"instrument": ETH, "deadline_at": 30, "answers": {"new": (1, 200.0)}, "unstarted": {"v": "new"}}
     saved = {"incumbent": "old", "deadline_at": 30, "ends_at": 90, "weight": 1.0, "questions": {"q": question}}
     restored = unpack(pack(saved | {"due": 90}), Round)
-    assert (restored.closes_at, restored.questions["q"].sides) == (90, {})
+    assert (restored.closes_at, restored.questions["q"].side_by_model) == (90, {})
 
 
 def test_the_rollouts_own_horizon_is_dropped_from_stored_and_written_books(recording, tmp_path):

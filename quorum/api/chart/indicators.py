@@ -188,7 +188,7 @@ def _follows_from_prices(drawn: DrawnIndicator, graph: Graph, every_s: int, time
     """Return whether all fields are single numbers that need no more than the timeline's prices and series."""
     try:
         for name, series in drawn.fields.items():
-            graph.number(name, series, graph.timeframe(every_s))
+            graph.add_number_series(name, series, graph.timeframe(every_s))
     except TypeError, ValueError:
         return False
     has_series = graph.series.keys() <= timeline.market.series.keys()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus.chart import PromptCharts, archived_readings
+from quorum.agents.consensus.chart import PromptDataNeeds, archived_readings
 from quorum.agents.desk import Desk
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.cli.ask.session import OPERATOR
@@ -74,7 +74,7 @@ class ArchiveInputs:
         keys = text_keys_of(instrument)
         texts = [each for each in archive.texts(self._now - FILINGS_NS) if each.key in keys and self._is_recent(each)]
 
-        chart = desk.cached(PromptCharts)
+        chart = desk.cached(PromptDataNeeds)
         series = next(archive.frames()).series
         names = (*chart.series, *chart.optional_series)
         readings = tuple(each for name in names for each in archived_readings(series, name, 0, instrument, self._now))

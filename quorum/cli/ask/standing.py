@@ -6,7 +6,7 @@ from operator import attrgetter
 from typing import NamedTuple, cast
 
 from quorum.agents.consensus.prompt import instruction_of
-from quorum.agents.consensus.requested import as_requested
+from quorum.agents.consensus.requested import adapt_to_personal_request
 from quorum.agents.consensus.sections import prompt_sections
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import instruments_concerned
@@ -79,7 +79,7 @@ def still_standing(session: AskSession, request: AnalysisRequested) -> Standing:
     market = instrument.market
     present = [
         instruction_of(desk.book),
-        *as_requested(desk.texts, instrument, prompt_sections(desk, instrument), request),
+        *adapt_to_personal_request(desk.texts, instrument, prompt_sections(desk, instrument), request),
     ]
 
     texts = (

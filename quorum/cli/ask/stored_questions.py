@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus.briefing import with_briefs
+from quorum.agents.consensus.briefing import with_prompt_changes_per_model
 from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.agents.policy.ways_of_asking import horizon_min, way_of_asking
 from quorum.cli.ask.session import AskSession
@@ -65,7 +65,7 @@ def _request(book: Book, model: str, question: QuestionAsked) -> VerdictRequeste
         models=(model,),
         shadows=(),
     )
-    return with_briefs(book, anew).requests()[0]
+    return with_prompt_changes_per_model(book, anew).requests()[0]
 
 
 def journal_answers(

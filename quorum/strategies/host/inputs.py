@@ -171,7 +171,7 @@ class StrategyInputs:
         if not isinstance(value, Series | Definition):
             return value
         if self.parameters.columns:
-            return self.graph.number(name, value, self.timeframe)
+            return self.graph.add_number_series(name, value, self.timeframe)
         if self.parameters.role != "portfolio":
             return self.graph.argument(name, value, self.timeframe)
 
@@ -188,7 +188,8 @@ class StrategyInputs:
             raise TypeError("a strategy over columns cannot read `sentiment`, `texts` or `history`; write a @rule")
         graph = self.graph
         found = {
-            name: graph.number(name, published_series(name, graph.series.get(name)), 0) for name in definition.series
+            name: graph.add_number_series(name, published_series(name, graph.series.get(name)), 0)
+            for name in definition.series
         }
         return found | {name: each for name, each in self.arguments.items() if type(each) is NodeInput}
 

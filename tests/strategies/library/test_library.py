@@ -46,7 +46,7 @@ EXAMPLES = {name: example(name) for name in DEFINED if name not in ("across", "s
 def last_values(series: dict[str, Any], instruments: Any, *charts: Floats, restarts: bool = False) -> list[list[float]]:
     """Return the values of some series after these charts, for each of their instruments."""
     graph = Graph(instruments, 60)
-    read = [graph.number(name, each, 0) for name, each in series.items()]
+    read = [graph.add_number_series(name, each, 0) for name, each in series.items()]
     own = range(len(charts))
     indicators = Indicators(graph)
     for n, rows in enumerate(np.stack(charts, 1).tolist()):

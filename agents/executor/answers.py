@@ -65,7 +65,7 @@ def _recheck_markets_soon(state: ExecutorState) -> None:
     That download takes seconds, so it starts only after a short delay, in which a stop can be sent.
     """
     recheck_at = max(state.markets_read_at + RECONCILE_NS, state.now + FAST_POLL_NS)
-    state.schedule_markets_read(after_ns=recheck_at - state.markets_read_at)
+    state.schedule_markets_read(after_last_read_ns=recheck_at - state.markets_read_at)
 
 
 def _on_unreadable(state: ExecutorState, command: Command, failure: VenueFailure) -> None:

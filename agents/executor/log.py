@@ -127,13 +127,14 @@ def advance_placement(
 
 def report_mismatch(state: ExecutorState, mismatch: VenueMismatch) -> None:
     """Log a mismatch between the book and the venue, which then becomes an alert."""
+    short_printable_text = as_name(mismatch.text)  # the event's field has the same limits as a name
     write_event(
         state,
         DifferenceFound,
         derived_id(f"{mismatch.instrument}/{mismatch.text}", state.book, state.now),
         mismatch.instrument,
         about=mismatch.kind,
-        text=as_name(mismatch.text),
+        text=short_printable_text,
         advice=mismatch.advice,
         halts=mismatch.halts,
     )

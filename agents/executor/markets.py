@@ -140,6 +140,7 @@ def _must_write_off_wait(state: ExecutorState, instrument: TradedInstrument, ins
         return False
 
     # Waiting is also useless if the venue does not say what became of the orders, unless it still lists one as open.
+    # A pending write-off cancels every order, so one that is still open has the status `canceling`.
     is_outcome_unknown = any(
         mismatch.instrument == instrument_id and mismatch.kind in ("order", "trades")
         for mismatch in state.confirmed_mismatches

@@ -48,7 +48,8 @@ def reconcile_altered_stops(state: ExecutorState, instrument: TradedInstrument) 
     placements = instrument.working_placements.values()
     stops = [placement for placement in placements if placement.order.role == "stop" and placement.is_open_and_booked]
     resting = total(stop.altered_report.quantity if stop.altered_report else stop.remaining for stop in stops)
-    unprotected = backed_quantity(instrument.position, instrument.account_holding) - resting
+    position_in_account = backed_quantity(instrument.position, instrument.account_holding)
+    unprotected = position_in_account - resting
     is_underprotected = unprotected >= instrument.market.lot_size
 
     for stop in stops:
@@ -110,7 +111,8 @@ def _describe_not_in_log(report: OrderReport, advice: str) -> VenueMismatch:
 def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Cancel]:
     """Yield a cancel for one of the book's orders that is missing from the log and blocks the kill switch from closing.
 
-    Such an order may be the position's only protection, so it goes only if the position can be closed right away.
+    No exit is sent beside such an order, since both could fill. But it may be the position's only protection, so it is
+    canceled only if the position can be closed right away: the market is open, and no order of the owner is in the way.
     """
     reports = instrument.orders_missing_from_log
     if not reports or instrument.market.status != "trading" or instrument.blocking_owner_order:
@@ -119,19 +121,19 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     if state.is_stopping or not can_close_safely:
         return
 
-    # A kill closes only the positions whose stops or take-profits were requested before it.
+    # A kill closes a position by triggering its stop or take-profit. Those requested after the last kill are exempt.
     protective_orders = active_protective_orders(instrument)
     is_killed = any(protective.order.request.observed_at <= state.killed_at for protective in protective_orders)
     is_market_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
 
-    # Each such order must close the position, and two reconciliations in a row must have advised canceling it. They do
-    # so only if the stops in the log cover all that is held.
-    are_all_replaceable = all(
+    # The unknown orders may go only if each is a closing order, and the stops in the log cover all that is held. The
+    # proof of the latter is that two reconciliations in a row have reported the order with the advice to cancel it.
+    are_all_redundant = all(
         instrument.closable_quantity(report.side) > ZERO
         and _describe_not_in_log(report, CANCEL_ORDER_ADVICE) in state.confirmed_mismatches
         for report in reports
     )
-    if is_killed and is_market_open and are_all_replaceable:
+    if is_killed and is_market_open and are_all_redundant:
         report = min(reports, key=lambda report: bool(report.trigger_price))  # stops are canceled last
         yield _cancel_of_reported_order(report, state.now)
 

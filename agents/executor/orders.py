@@ -97,10 +97,13 @@ class RequestedOrder(Struct, eq=False):
 
         Each executor has a prefix of its own. `sender` is its start time, or 0 for the executor that placed the entry.
         """
-        # The first section is the same for all executors, so that each can tell which stop order an id belongs to.
+        # The prefix is the id's first two sections, each cut from a hash. The first is the same for all executors, so
+        # that each can tell which stop order an id belongs to. The second tells the executors apart.
         order_hash = derived_id(self.request.id, "unlogged", 0)
         sender_hash = derived_id(self.request.id, "unlogged", sender)
-        return order_hash[:_SENDER_SECTION_START] + sender_hash[_SENDER_SECTION_START:_NUMBER_SECTION_START]
+        order_section = order_hash[:_SENDER_SECTION_START]
+        sender_section = sender_hash[_SENDER_SECTION_START:_NUMBER_SECTION_START]
+        return order_section + sender_section
 
     def next_unlogged_id(self, book: str, series: str) -> str:
         """Return the next unused client id with this prefix, for a stop placed during an outage of the log."""

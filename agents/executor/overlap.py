@@ -40,37 +40,39 @@ def must_cancel_for(
 def may_overlap_stops(instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether a closing order may be at the venue beside stops for the same quantity.
 
-    That is allowed only if it seems lost or keeps getting lost, and the venue would not let both trade.
+    That is allowed only if the order is lost or keeps getting lost, and the venue would not let both trade. The
+    position would otherwise have no stop while the executor waits for an order that may never arrive.
     """
-    # Reduce-only keeps an exit and the stops within the position. So an exit may overlap them even after a lost
-    # placement has been given up.
+    # Reduce-only keeps an exit and the stops within the position. So an exit may rest beside them even between two
+    # tries, once several of its placements in a row have failed to reach the venue.
     if instrument.can_rely_on_reduce_only and order.role == "exit":
         keeps_getting_lost = order.undelivered_tries >= MAX_LOST_CLOSES
         return keeps_getting_lost or order in instrument.orders_with_lost_close
 
-    # Otherwise it overlaps only while a placement cannot be found at the venue, and a surplus stop would be harmless.
+    # Otherwise it overlaps only while a placement cannot be found at the venue, and the venue cannot fill both.
     return order in instrument.orders_with_lost_close and instrument.is_duplicate_stop_harmless
 
 
 def reserves_position(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:
     """Return whether a closing placement takes up its quantity of the position, so that no other may close that."""
-    # A triggered stop may have two placements: a market order that seems lost, and a stop order that rests beside it.
-    # Only the lost one is exempt.
-    if placement.order.role == "stop" and not placement.is_possibly_lost_close:
+    # A stop's placement always reserves its quantity, unless it is the lost market order of a triggered stop.
+    is_lost_market_order = placement.is_possibly_lost_close
+    if placement.order.role == "stop" and not is_lost_market_order:
         return True
 
-    # An order that may overlap the stops reserves nothing, because the venue would not let both trade.
+    # That one, an exit or a take-profit reserves it too, unless the order is allowed at the venue beside the stops:
+    # then the venue would not let both trade.
     return not may_overlap_stops(instrument, placement.order)
 
 
-def closing_placements(instrument: TradedInstrument, side: Side) -> list[TrackedPlacement]:
-    """Return the working placements that close a position on this side."""
+def closing_placements(instrument: TradedInstrument, order_side: Side) -> list[TrackedPlacement]:
+    """Return the working stops, take-profits and exits that trade on `order_side`: "sell" closes a long position."""
     working = instrument.working_placements
     placements = []
     for placement in working.values():
         # Only one half of an OCO order can fill, so its stop counts for both.
         is_oco_take_profit = placement.order.role == "take_profit" and placement.oco_partner_id in working
-        if placement.order.role != "entry" and placement.params.side == side and not is_oco_take_profit:
+        if placement.order.role != "entry" and placement.params.side == order_side and not is_oco_take_profit:
             placements.append(placement)
     return placements
 
@@ -131,13 +133,15 @@ def _may_go_ahead_of(
 
 
 def after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, call: VenueCall) -> Iterator[VenueCall]:
-    """Yield `call`, an order that overlaps another, once fresh reads show the position unchanged; or the next read.
+    """Yield the next read that must precede `call`, or `call` itself once fresh reads show the position unchanged.
 
-    The other order may have filled, or the account's owner may have bought. After such a change, nothing is yielded.
+    `call` sends a closing order while another for the same quantity is lost or still open. That other order may have
+    filled, or the account's owner may have bought. After such a change, nothing is yielded. The venue's answers are
+    numbered as they arrive, so the read with the lower `answer_number` is the older one.
     """
     instrument_id = instrument.market.instrument
 
-    # Coins also come without trades, so on spot the holdings are read first, after the lookup that missed the order.
+    # A spot balance can change without a trade, so it must have been read since the last lookup of each lost exit.
     is_spot = instrument.market.kind == "spot"
     lost = (placement for placement in instrument.working_placements.values() if placement.is_possibly_lost_close)
     if is_spot and any(instrument.holdings_answer_number < placement.lookup_answer_number for placement in lost):
@@ -160,9 +164,10 @@ def after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, call: 
 
 
 def blocked_by_entries_until(instrument: TradedInstrument) -> int:
-    """Return until when a stop or an exit waits for entries to leave a one-sided market; 0 if it need not wait.
+    """Return until when a stop or an exit waits for open entries to end; 0 if it need not wait.
 
-    The venue would reject it beside an open entry, and repeated rejections would end it.
+    Some venues take no buy and sell at once. They would reject it beside an open entry, and repeated rejections would
+    end it. The wait lasts at most `POLL_NS` from the entry's last change, so that a stuck entry cannot block for ever.
     """
     if not instrument.market.is_one_sided:
         return 0

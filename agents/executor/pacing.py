@@ -98,12 +98,13 @@ def _may_pass_queue(state: ExecutorState, call: VenueCall, head: _QueueHead, thr
         return True
 
     # A call that has not been throttled itself waits only briefly: the limit may not apply to it.
-    waits_until = max(head.throttled_since, call.due_at) + _jittered_queue_wait_ns(state.answer_number)
+    waits_until = max(head.throttled_since, call.due_at) + _jittered_queue_wait_ns(seed=state.answer_number)
     if state.now > waits_until and _backoff_of(state, call).throttled_since == 0:
         return True
 
     # In an instrument that has not met the limit, the reads on which a stop or an exit depends do not wait at all.
-    return call.priority is Priority.CLARIFY and call.instrument not in throttled_instruments
+    is_read_for_closing_order = call.priority is Priority.CLARIFY
+    return is_read_for_closing_order and call.instrument not in throttled_instruments
 
 
 def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> bool:
@@ -114,8 +115,8 @@ def _cancel_awaits_lookup(state: ExecutorState, placement: TrackedPlacement) -> 
     client_id = placement.params.id
     instrument = state.instruments[placement.params.instrument]
 
-    # One cancel is normally enough. Under reduce-only, an exit may go ahead of a stop that has survived `MAX_CANCELS`
-    # cancels, so all of those are sent first.
+    # One cancel is normally enough. But where the venue's reduce-only flag prevents a reversal, an exit stops waiting
+    # for a stop to be canceled once `MAX_CANCELS` cancels have had no effect. So there, that many are sent first.
     enough_cancels = MAX_CANCELS if instrument.can_rely_on_reduce_only else 1
     has_last_cancel_failed = (Cancel, client_id) in state.backoffs
     if placement.cancels_sent < enough_cancels or has_last_cancel_failed:
@@ -221,23 +222,26 @@ def _record_throttling(state: ExecutorState, backoff: CallBackoff, result: Venue
 
     if backoff.throttled_since == 0:
         backoff.throttled_since = state.now
-    if isinstance(result, VenueFailure):  # a read or a cancel has met the limit, so all calls may share it
+
+    # A throttled new order comes back as a `Refusal`, and may have met a limit on orders alone. A throttled read or
+    # cancel comes back as a `VenueFailure`, and suggests a limit that all calls share.
+    if isinstance(result, VenueFailure):
         state.shared_rate_limit_until = state.now + RECONCILE_NS
 
     # Less urgent calls start to wait at this call's first failure. They wait again if this call was itself one of them,
     # and has met the limit when it went ahead: so the limit does apply to them.
     is_first_failure = backoff.failures == 1
     if is_first_failure or state.has_jumped_queue:
-        state.queue_until = state.now + _jittered_queue_wait_ns(state.answer_number)
+        state.queue_until = state.now + _jittered_queue_wait_ns(seed=state.answer_number)
 
 
-def _jittered_queue_wait_ns(answer_number: int) -> int:
+def _jittered_queue_wait_ns(*, seed: int) -> int:
     """Return the longest time for which other calls wait behind one that has met the venue's rate limit.
 
     The wait varies, because a fixed time could match the period of that limit. The executor uses no randomness, so
-    `answer_number`, the count of the venue's answers so far, picks a jitter of 1 to 7 seconds.
+    `seed`, the count of the venue's answers so far, picks a jitter of 1 to 7 seconds.
     """
-    jitter_s = 1 + answer_number % 7
+    jitter_s = 1 + seed % 7
     return POLL_NS + jitter_s * NS_PER_S
 
 

@@ -67,6 +67,7 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
     if state.now < state.killed_at + POLL_NS or has_exit:
         return
 
+    # The rest affects only orders requested before the kill. So it does nothing without one, when `killed_at` is 0.
     _close_lots_from_before_kill(instrument, state.killed_at)
 
     # Stops and take-profits are canceled only once the instrument is known to be flat, with no order at the venue.
@@ -108,8 +109,9 @@ def _cancel_leftovers_of_kill(instrument: TradedInstrument, killed_at: int) -> N
 def update_closing_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Update the status of an instrument's closing orders, without calling the venue.
 
-    This accepts stops and take-profits, triggers those whose price was passed without the venue acting, writes off
-    remainders too small to trade, and ends finished exits.
+    This accepts stops and take-profits, rejects replacements of them that have failed, and triggers those whose price
+    was passed without the venue acting. It also records whether the price has reached the limit of each unsent exit,
+    writes off remainders too small to trade, and ends finished exits.
     """
     _alert_if_owner_order_blocks_closing(state, instrument)
     _reject_failed_replacements(state, instrument)

@@ -92,7 +92,8 @@ def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
     mismatches: list[VenueMismatch] = []
     for instrument_id, instrument in state.instruments.items():
         _track_failing_reads(state, instrument, was_skipped=instrument_id in state.skipped_instruments)
-        mismatches += _reconcile_instrument(state, instrument, holdings.locked.get(instrument_id, ZERO))
+        reserved_by_open_orders = holdings.locked.get(instrument_id, ZERO)
+        mismatches += _reconcile_instrument(state, instrument, reserved_by_open_orders)
 
     # The balance is compared only if no other difference halts the book.
     is_halted = any(mismatch.halts for mismatch in mismatches)
@@ -113,7 +114,7 @@ def _finish_round(state: ExecutorState, holdings: Holdings) -> None:
         for instrument in state.instruments.values():
             _record_agreement(state, instrument, None if balance_mismatch else balance)
     state.reconciled_at = state.now
-    state.inventory = inventory.build_inventory(state)
+    state.inventory = inventory.build_inventory(state)  # lists the venue's positions and orders, to confirm a kill
     state.next_reconcile_at = state.now + _next_round_delay_ns(state)
 
 
@@ -179,8 +180,11 @@ def _do_closing_orders_await_holdings(instrument: TradedInstrument) -> bool:
 
     Without that, they might open an opposite position. Spot needs no confirmation: it cannot sell more than is there.
     """
-    is_unconfirmed = instrument.market.kind != "spot" and not instrument.is_closable_quantity_known
-    return is_unconfirmed and instrument.is_reachable and not instrument.can_rely_on_position
+    awaits_holdings = instrument.market.kind != "spot" and not instrument.is_closable_quantity_known
+
+    # The wait does not count if the instrument cannot be read anyway, or if closing orders are safe without the
+    # holdings, as they are under the venue's reduce-only flag.
+    return awaits_holdings and instrument.is_reachable and not instrument.can_rely_on_position
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
@@ -220,7 +224,8 @@ def _is_settled_and_reachable(instrument: TradedInstrument) -> bool:
 
 def _may_have_traded_unseen(instrument: TradedInstrument) -> bool:
     """Return whether an order was lost since book and venue agreed, at a venue that may have forgotten its trades."""
-    if instrument.market.kind == "spot":  # only brokers forget trades
+    is_crypto_exchange = instrument.market.kind == "spot"  # shares at a broker have the kind "margin"
+    if is_crypto_exchange:  # these keep their trade history; only brokers clear it
         return False
     return any(
         placement.status == "lost" and placement.changed_at > instrument.last_reconciled_at
@@ -236,6 +241,8 @@ def _reconcile_position(
     This also updates how far the position can be relied on, and books transfers by the account's owner. Open orders
     lock `locked_quantity` of the account's holding.
     """
+    # Until book and venue have agreed once, the executor has placed nothing. So no order of its own can have changed
+    # the position unseen, and only the starting position is checked.
     if instrument.first_reconciled_at == 0:
         instrument.is_closable_quantity_known = True
         yield from _starting_position_mismatch(instrument)
@@ -263,7 +270,7 @@ def _reconcile_position(
         yield share_count.describe_mismatch(instrument)
     elif not is_intact:
         mismatch = _describe_position(instrument, available, locked_by_owner, has_lost_order=has_lost_order)
-        _confirm_shortfall(state, instrument, mismatch, shortfall)
+        _record_shortfall_if_repeated(state, instrument, mismatch, shortfall)
         yield mismatch
     else:
         _book_owner_transfer(state, instrument, change)
@@ -367,12 +374,17 @@ def _holds_more_than_declared(instrument: TradedInstrument) -> bool:
     return abs(holding) - declared_quantity >= instrument.market.lot_size
 
 
-def _confirm_shortfall(
+def _record_shortfall_if_repeated(
     state: ExecutorState, instrument: TradedInstrument, mismatch: VenueMismatch, shortfall: Decimal
 ) -> None:
-    """Cut stops and exits to what the account holds, if the previous reconciliation has found the same difference."""
-    if state.now < instrument.coins_reserved_by_unknown_since + POLL_NS:
-        # A new lock may be another executor's stop, which the lists do not show yet. So the count starts again.
+    """Record that the account lacks `shortfall` of the position, if the previous reconciliation has found the same.
+
+    Stops and exits are from then on sized to the position less `instrument.shortfall`.
+    """
+    were_coins_just_reserved = state.now < instrument.coins_reserved_by_unknown_since + POLL_NS
+    if were_coins_just_reserved:
+        # Another executor's stop may have reserved them, and not yet be among the venue's open orders. So the earlier
+        # finding is forgotten, and two more reconciliations must agree.
         state.rounds_by_mismatch.pop(mismatch, None)
     elif mismatch in state.rounds_by_mismatch:
         if shortfall > instrument.shortfall:

@@ -111,8 +111,9 @@ def _record_missing(state: ExecutorState, instrument: TradedInstrument, placemen
             instrument.has_someone_else_acted = True
     log.advance_placement(state, placement, "absent", reason="the venue does not know the order")
 
-    # The position's stop was canceled to make room for a closing order. If that keeps getting lost, it is put off so
-    # that the stop can be placed again. There is no need for that if the venue lets the two overlap safely.
+    # If this is a closing order, the position's stop was canceled to make room for it. One that keeps getting lost is
+    # put off, so that the stop can be placed again, unless the two may safely rest side by side. The call below leaves
+    # any other kind of order alone.
     can_stop_rest_beside = order.is_triggered and instrument.is_duplicate_stop_harmless
     if order.undelivered_tries >= MAX_LOST_CLOSES and not can_stop_rest_beside:
         retries.delay_close_to_restore_stop(instrument, placement, state.now + RECONCILE_NS)
@@ -282,11 +283,15 @@ def _apply_open_report(state: ExecutorState, placement: TrackedPlacement, report
 
 
 def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
-    """Alert once if the venue holds back a closing order. A second one could reverse the position."""
+    """Alert once if the venue lists a stop, a take-profit or an exit as inactive.
+
+    No other order is sent in its place: if this one became active, the two together could reverse the position.
+    """
     if order.role != "entry" and not order.has_alerted_inactive:
         order.has_alerted_inactive = True
         text = f"the venue lists the {role_name(order.role)} as inactive, so it may not trade"
         advice = "Check it there now."
+        # The kind "stop" stands for trouble with any closing order.
         log.report_mismatch(state, VenueMismatch("stop", order.request.instrument, text, advice, halts=False))
 
 
@@ -350,8 +355,8 @@ def is_stop_edited(market: Market, sent: Placement, report: OrderReport) -> bool
         has_moved = abs(drop) > max(market.tick_size, sent.trigger_price * TRIGGER_ROUNDING)
         may_be_dividend = report.side == "sell" and 0 < drop <= sent.trigger_price * MAX_DIVIDEND
 
-    is_stock_market = market.kind == "margin"
-    if not is_stock_market:  # it has no corporate actions
+    may_be_shares = market.kind == "margin"  # brokers list all shares under this kind
+    if not may_be_shares:  # only shares have splits and dividends
         return has_moved or report.quantity > sent.quantity
 
     # A split changes the quantity as well as the trigger, and a dividend lowers a sell stop a little.

@@ -17,6 +17,8 @@ from quorum.schemas.venue import OrderReport, Refusal
 
 MAX_TRIES_WITHOUT_STOP = 20
 """After this many tries, a closing order lets the stop return after all, unless reads meet a rate limit too."""
+MAX_TRIES_IF_READS_THROTTLED = MAX_RAPID_RETRIES
+"""If they do, it gets as many tries as the venue is likely to tolerate."""
 
 
 def record_rejection(
@@ -24,9 +26,10 @@ def record_rejection(
 ) -> None:
     """Record that the venue has rejected a placement, and decide whether and when its order is tried again."""
     order = placement.order
-    log.advance_placement(state, placement, "refusal", reason=rejection.reason)
+    log.advance_placement(state, placement, "refusal", reason=rejection.reason)  # the log's word for a rejection
 
-    # A busy venue or a late request is no fault of the order, so it does not count as a failure.
+    # A busy venue or a late request is no fault of the order, and an order that has ended needs no retry. These count
+    # as undelivered, not as failures. A suspended market may also answer "busy", but needs the longer wait given below.
     is_busy = rejection.kind == "busy" and instrument.market.status != "suspended"
     if is_busy or rejection.kind == "late" or order.is_ended:
         order.undelivered_tries += 1
@@ -40,7 +43,7 @@ def record_rejection(
         return
 
     if rejection.kind == "invalid":  # the trading filters may have changed
-        state.schedule_markets_read(min(order.failures * POLL_NS, RECONCILE_NS))
+        state.schedule_markets_read(after_last_read_ns=min(order.failures * POLL_NS, RECONCILE_NS))
     elif rejection.kind == "funds":  # the account may have lost some of the position
         state.next_reconcile_at = min(state.next_reconcile_at, state.now)
 
@@ -86,10 +89,11 @@ def _on_busy_venue(state: ExecutorState, instrument: TradedInstrument, placement
     """
     order = placement.order
     if order.undelivered_tries == MAX_FAILURES:  # check once whether the venue has suspended the market
-        state.schedule_markets_read(POLL_NS)
+        state.schedule_markets_read(after_last_read_ns=POLL_NS)
 
+    # If reads are throttled too, all calls compete for one rate limit, so the closing order gets more tries and time.
     are_reads_throttled = state.now < state.shared_rate_limit_until
-    max_tries_without_stop = MAX_RAPID_RETRIES if are_reads_throttled else MAX_TRIES_WITHOUT_STOP
+    max_tries_without_stop = MAX_TRIES_IF_READS_THROTTLED if are_reads_throttled else MAX_TRIES_WITHOUT_STOP
     within_ns = 2 * POLL_NS if are_reads_throttled else POLL_NS
     was_stop_throttled = _was_stop_throttled(state, instrument, order, within_ns)
 
@@ -143,6 +147,8 @@ def schedule_retry_after_end(
     if placement.status in ("sent", "open") and report.filled == ZERO:  # the executor has asked for no cancel
         instrument.mark_position_stale()
         instrument.schedule_split_check()
+
+        # Someone else must have canceled such a stop. While the log is down, the executor then leaves the stops alone.
         instrument.has_someone_else_acted |= order.role == "stop" and report.status == "canceled"
 
         # It is no failure if an immediate-or-cancel order has found no taker at its limit.
@@ -169,7 +175,8 @@ def delay_close_to_restore_stop(instrument: TradedInstrument, placement: Tracked
     is_closing = placement.is_immediate_close or (placement.is_in_auction and order.role == "exit")
     # With reduce-only, an exit that keeps failing is sent beside the stop, so the two need not take turns.
     may_overlap_stop = order.role == "exit" and instrument.can_rely_on_reduce_only
-    # A stop cannot be placed at a venue without stop orders, or once the price is past its trigger.
+    # No stop can be placed at a venue without stop orders. And if the closing order is itself a triggered stop, which
+    # closes at the market, it can go back to resting only while the price is not past its trigger.
     can_stop_rest = instrument.market.has_stops and (order.role != "stop" or order.may_rest)
     if is_closing and not may_overlap_stop and can_stop_rest:
         order.retry_at = until

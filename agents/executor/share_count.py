@@ -28,8 +28,8 @@ HALT_ADVICE = (
 
 
 def suggests_split(instrument: TradedInstrument) -> bool:
-    """Return whether the broker's share count differs from the book's in a way that a split could explain."""
-    # The tolerance is infinite if the book has stayed flat. Any change is then the owner's affair.
+    """Return whether the number of shares, or a stop that the broker has adjusted, points to a stock split."""
+    # The threshold is infinite if the book has stayed flat. Any change is then the owner's affair.
     if not instrument.has_shares or instrument.split_suspicion_threshold.is_infinite():
         return False
     if instrument.position == ZERO and instrument.account_holding == ZERO:
@@ -86,8 +86,10 @@ def on_holdings(state: ExecutorState, instrument: TradedInstrument) -> None:
 
 def update_status(instrument: TradedInstrument, now: int) -> None:
     """Update whether the broker's share count agrees with the book's, or must be read again to rule out a split."""
-    if instrument.share_count_status == "differs" and not suggests_split(instrument):
-        instrument.share_count_status = "agrees"  # this lifts the halt
+    # Only a difference that a split could explain counts, and it halts the instrument's orders for as long as it does.
+    was_split_suspected = instrument.share_count_status == "differs"
+    if was_split_suspected and not suggests_split(instrument):
+        instrument.share_count_status = "agrees"
 
     # An order may have waited for the market's open, and a split may have taken effect since the last count.
     send_times = (order.request.place_from for order in instrument.orders.values())
@@ -97,9 +99,10 @@ def update_status(instrument: TradedInstrument, now: int) -> None:
 
 
 def blocks_orders(state: ExecutorState, instrument: TradedInstrument) -> bool:
-    """Return whether orders must wait because the broker's share count differs from the book's, or is being checked.
+    """Return whether orders must wait because a stock split is suspected, or the check for one is still to come.
 
-    If the check itself keeps failing, stops and exits are not held up.
+    The sign of a split is that the broker's share count differs from the book's. If the check itself keeps failing,
+    stops and exits are not held up.
     """
     if not (instrument.has_shares and instrument.is_listed_at_venue):
         return False
@@ -125,9 +128,10 @@ def confirmed_share_mismatch(state: ExecutorState, instrument: TradedInstrument)
 
 
 def update_halted_orders(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """If a suspected split halts an instrument, cancel its open entries, undo triggers, and reject moved stops.
+    """If a suspected split halts an instrument, cancel its open entries, undo triggers, and reject replacements.
 
-    Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
+    A replacement moves a stop or a take-profit. Post-split prices may have caused any of these by mistake. Exits are
+    kept until the halt ends.
     """
     if confirmed_share_mismatch(state, instrument) is None:
         return
@@ -143,7 +147,11 @@ def update_halted_orders(state: ExecutorState, instrument: TradedInstrument) -> 
 
 
 def calls_while_blocked(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
-    """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait."""
+    """Return the venue calls to make while an unreported stock split is suspected, or is still to be ruled out.
+
+    These are a read of the holdings, and the cancels that cannot wait. If the broker's share count is confirmed to
+    differ from the book's, the instrument is halted, and its orders may have quantities and prices from before a split.
+    """
     is_halted = confirmed_share_mismatch(state, instrument) is not None
 
     # If the shares are gone, a stop could only open a new position, unless the venue prevents that.
@@ -152,12 +160,13 @@ def calls_while_blocked(state: ExecutorState, instrument: TradedInstrument) -> l
 
     calls = []
     for placement in instrument.working_placements.values():
-        may_be_in_old_shares = is_halted and (placement.order.is_limit_exit or placement.is_in_auction)
+        may_have_pre_split_price = is_halted and (placement.order.is_limit_exit or placement.is_in_auction)
         is_unwanted_entry = placement.order.role == "entry" and not placement.order.is_wanted
-        if placement.status == "canceling" or could_open_position or may_be_in_old_shares or is_unwanted_entry:
+        if placement.status == "canceling" or could_open_position or may_have_pre_split_price or is_unwanted_entry:
             calls.append(VenueCall(Priority.CANCEL, placement))
 
-    if instrument.share_count_status == "due":
+    must_count_shares = instrument.share_count_status == "due"
+    if must_count_shares:
         calls.append(VenueCall(Priority.CLARIFY, ReadHoldings(), state.now))
     return calls
 

@@ -139,9 +139,9 @@ class ExecutorState(Struct):
         backoff = self.backoffs.get((command_type, subject_id))
         return backoff.failures if backoff and backoff.throttled_since != 0 else 0
 
-    def schedule_markets_read(self, after_ns: int = 0) -> None:
-        """Schedule a new fetch of the venue's lot sizes, ticks and minimums, at most `after_ns` after the last one."""
-        self.markets_recheck_at = min(self.markets_recheck_at, self.markets_read_at + after_ns)
+    def schedule_markets_read(self, after_last_read_ns: int = 0) -> None:
+        """Schedule a read of the venue's lot sizes, ticks and status, at most this long after the last one."""
+        self.markets_recheck_at = min(self.markets_recheck_at, self.markets_read_at + after_last_read_ns)
 
     def next_poll_at(self, pending_since: int) -> int:
         """Return when to poll the venue again for something that is pending.

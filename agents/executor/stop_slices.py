@@ -65,6 +65,7 @@ def resting_stop_calls(
     if uncovered > unreserved_quantity(instrument, order.request.side) + overlapped_quantity:
         return
 
+    # A triggered stop closes at the market, but rests again while that order keeps failing. Each has its own timer.
     retry_at = order.retry_resting_at if order.is_triggered else order.retry_at
     due_at = max(retry_at, _repeat_lost_stop_at(lost), blocked_by_entries_until(instrument))
     call = VenueCall(Priority.PROTECT, _plan_slice(market, stop, oco_candidates, uncovered), due_at)
@@ -77,23 +78,27 @@ def resting_stop_calls(
 class _Slices(NamedTuple):
     """The protective orders at the venue for one lot, by whether they count towards its stop's quantity."""
 
-    counted: list[TrackedPlacement]
+    covering: list[TrackedPlacement]
     replaced: list[TrackedPlacement]
     lost: list[TrackedPlacement]
 
 
 def _slices_of(instrument: TradedInstrument, stop: RequestedOrder) -> _Slices:
-    """Return the protective orders at the venue for a stop's lot, and set apart those that a new one may overlap."""
+    """Return the protective orders at the venue for a stop's lot, in three groups.
+
+    The `covering` ones count towards the stop's quantity, so that less is left to place. The `replaced` and the `lost`
+    ones do not: a new slice may be sent for the same quantity.
+    """
     placements = [
         placement
         for placement in closing_placements(instrument, stop.request.side)
         if placement.order.role in PROTECTIVE and placement.order.lot_id == stop.lot_id
-        if reserves_position(instrument, placement)
+        if reserves_position(instrument, placement)  # leaves out a lost market order that may overlap the stops
     ]
 
     # Under reduce-only, two stops cannot reverse the position. So a moved stop need not wait for the old one's cancel.
     may_overlap_old_stop = bool(stop.request.replaces) and instrument.can_rely_on_reduce_only
-    slices = _Slices(counted=[], replaced=[], lost=[])
+    slices = _Slices(covering=[], replaced=[], lost=[])
     for placement in placements:
         if may_overlap_old_stop and placement.order is not stop:
             slices.replaced.append(placement)
@@ -102,7 +107,7 @@ def _slices_of(instrument: TradedInstrument, stop: RequestedOrder) -> _Slices:
         ):  # if it turns up, one slice is canceled
             slices.lost.append(placement)
         else:
-            slices.counted.append(placement)
+            slices.covering.append(placement)
     return slices
 
 
@@ -113,8 +118,9 @@ def _has_max_slices(state: ExecutorState, instrument: TradedInstrument, stop: Re
     if state.log_outage_since != 0 and instrument.market.has_fence:
         return False
 
-    # The last order is kept for the time after the entry has ended, when the stop's final quantity is known.
-    is_entry_working = stop.lot_id in instrument.orders
+    # One extra slice is allowed once the entry has ended, since only then is the stop's final quantity known.
+    entry_id = stop.lot_id  # a lot has the id of the entry that opened it
+    is_entry_working = entry_id in instrument.orders
     return slice_count >= (MAX_SLICES if is_entry_working else MAX_SLICES + 1)
 
 
@@ -123,8 +129,8 @@ def _resize_smallest_slice(
 ) -> Iterator[VenueCall]:
     """Yield the call that changes a stop's quantity by the signed `change`, through the smallest of its `slices`.
 
-    The slices are the stop's orders at the venue. That one is amended if possible. Otherwise it is canceled, and a
-    later step places it again in its new size.
+    The slices are the orders at the venue that protect the stop's lot. Some may belong to an earlier stop that this one
+    replaces. The smallest is amended if possible. Otherwise it is canceled, and a later step places it in its new size.
     """
     # The quantities are reliable only while all slices rest at the venue, and their fills are booked.
     if not slices or not all(placement.is_open_and_booked for placement in slices):

@@ -161,6 +161,7 @@ def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Seq
     until = min((unbooked.trade.at for unbooked in instrument.unbooked_trades.values()), default=NEVER)
     for payment in sorted(payments, key=lambda payment: payment.at):
         event_id = _event_id(state.book, instrument, "funding", payment.id)
+        # The book places nothing before its first reconciliation, so earlier payments are the owner's.
         is_new = event_id not in instrument.booked_at_by_event_id and payment.at > instrument.first_reconciled_at
         if is_new and since <= payment.at < until:
             # The book gets the fraction of the account's position that was its own at the time of the payment.
@@ -169,7 +170,10 @@ def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Seq
             amount = payment.amount if fraction == ONE else quantize(payment.amount * fraction, COST_STEP)
             if amount != ZERO:
                 log.write_event(state, FundingPaid, event_id, payment.instrument, payment.at, amount=plain(amount))
-    instrument.funding_booked_until = max(instrument.funding_booked_until, min(state.command_sent_at, until))
+
+    # The venue's list is complete only up to the time at which it was requested.
+    requested_at = state.command_sent_at
+    instrument.funding_booked_until = max(instrument.funding_booked_until, min(requested_at, until))
 
     # Older payments are never booked, so of the fractions from before `since` only the last is still needed.
     old_count = sum(change.starts_at < since for change in instrument.funding_fractions)

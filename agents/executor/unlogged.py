@@ -31,6 +31,9 @@ from quorum.ledger.money import ZERO, to_tick
 from quorum.ledger.triggers import level_of
 from quorum.schemas.venue import OrderReport, Placement
 
+LONG_OUTAGE_NS = POLL_NS
+"""After this long without the log, entries are canceled where their fills might get no stop."""
+
 # Without the log
 
 
@@ -64,10 +67,11 @@ def _may_need_stop(instrument: TradedInstrument) -> bool:
 def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Command]) -> ExecutorState:
     """Prepare a copy of the executor's state for placing stops while the log cannot be written, and return it.
 
-    `unsent` are the venue calls that still wait for the log. `sent` are those made by an earlier copy that crashed.
+    `unsent` are the venue calls that still wait for the log. `sent` are those made by an earlier copy that crashed: the
+    new copy first searches the venue for those stops, so that it does not place them twice.
     """
     copy.log_outage_since = copy.now
-    copy.answer_number += 1  # no earlier answer counts as the latest
+    copy.answer_number += 1  # skips one in the count of the venue's answers, so that no earlier read counts as fresh
 
     # An order that still waits for the log is not at the venue, unless it has been sent before.
     for params in _orders_in(unsent):
@@ -77,7 +81,8 @@ def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Seq
 
     for instrument in copy.instruments.values():
         instrument.has_someone_else_acted = False  # only what others do from now on makes the copy leave stops alone
-        instrument.final_search_at_by_stop = {}  # a search for stops that have ended would hold up the new ones
+        # The scheduled searches for stops that have ended are dropped, since no stop is placed while a search runs.
+        instrument.final_search_at_by_stop = {}
     schedule_search_for_unlogged_stops(copy, sent)
     return copy
 
@@ -90,16 +95,20 @@ def _orders_in(commands: Sequence[Command]) -> list[Placement]:
 def series_of_this_executor(instrument: TradedInstrument, stop: RequestedOrder, started_at: int) -> str:
     """Return this executor's prefix for the client ids of a stop that it places while the log cannot be written."""
     # The executor that placed the stop's entry uses a prefix that any later one can derive from the stop alone.
-    has_entry = bool(stop.request.protects)
-    if has_entry and stop.lot_id not in instrument.inherited_lot_ids:
+    entry_id = stop.request.protects  # empty if the stop is tied to no entry
+    was_entry_placed_by_us = bool(entry_id) and stop.lot_id not in instrument.inherited_lot_ids
+    if was_entry_placed_by_us:
         return stop.unlogged_series()
 
-    # A successor cannot tell which of those ids were used, so it derives a new prefix from its start time.
+    # For any other stop, an earlier executor may have used ids with that prefix, and nothing shows which. So this one
+    # derives a new prefix from its start time.
     return stop.unlogged_series(started_at)
 
 
 def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that keep positions protected by stops while the log cannot be written."""
+    # Without the log, a second executor may place the same stop. That is harmless if no stop can sell more than the
+    # book's position.
     is_duplicate_harmless = instrument.are_stops_limited_to_book_position
 
     # Where stops can be placed freely, only the entries that would block one are canceled.
@@ -108,7 +117,7 @@ def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator
 
     # All entries are canceled if their fills might get no stop: during a shutdown, or in a long outage at a venue
     # where a duplicate stop could do harm.
-    is_long_outage = state.now >= state.log_outage_since + POLL_NS
+    is_long_outage = state.now >= state.log_outage_since + LONG_OUTAGE_NS
     may_get_no_stop = state.is_stopping or (is_long_outage and not is_duplicate_harmless)
     if instrument.is_listed_at_venue and may_get_no_stop:
         yield from (VenueCall(Priority.CANCEL, entry) for entry in entries.entries_needing_stop(instrument))
@@ -121,7 +130,8 @@ def outage_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator
 
 def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the calls that place and resize an instrument's stops while the log cannot be written, if that is safe."""
-    # An open order of the book's that this executor does not track is the work of another executor.
+    # An open order of the book's that this executor does not track is the work of another executor. Once that flag is
+    # set, `_must_leave_stops_alone` holds for the rest of the outage.
     unlogged_orders = instrument.orders_missing_from_log or ()
     instrument.has_someone_else_acted |= any(instrument.find_placement(report.id) is None for report in unlogged_orders)
     if _must_leave_stops_alone(instrument):
@@ -144,6 +154,8 @@ def _must_leave_stops_alone(instrument: TradedInstrument) -> bool:
     is_position_in_doubt = (
         instrument.is_position_stale or instrument.unbooked_trades or not instrument.can_rely_on_position
     )
+
+    # A split, a delisting or an operator's removal of the position from the book may be waiting to be applied.
     is_position_about_to_change = instrument.pending_actions or instrument.pending_write_offs
     if instrument.has_someone_else_acted or is_position_in_doubt or is_position_about_to_change:
         return True
@@ -174,15 +186,19 @@ def _calls_for_stop(
         yield from (VenueCall(Priority.CANCEL, placement) for placement in canceling)
 
     # Where a duplicate could do harm, stops are only added, and only by the executor that placed the entry.
-    for call in stop_slices.resting_stop_calls(state, instrument, protective, []):
+    for call in stop_slices.resting_stop_calls(state, instrument, protective, oco_candidates=[]):
         is_added_by_entrys_executor = call.priority is Priority.PROTECT and series == stop.unlogged_series()
         if is_duplicate_harmless or is_added_by_entrys_executor:
+            # Each change waits for fresh reads that show no other executor at work. They go out in its place first.
             pending_read = _next_check_for_other_executor(instrument, state.answer_number)
             yield call._replace(payload=pending_read or call.payload)
 
 
 def _skip_id_of_lost_stop(book: str, instrument: TradedInstrument, stop: RequestedOrder, series: str) -> None:
-    """Move on to the next id of a series if the stop with the current one may be lost, and a duplicate is harmless."""
+    """Give up the client id of an unlogged stop that seems lost, so that the stop is sent again under the next id.
+
+    The lost one may still arrive, so this is done only where two stops cannot close more than their entry's position.
+    """
     current = instrument.working_placements.get(stop.next_unlogged_id(book, series))
     if (
         current
@@ -268,12 +284,15 @@ def queries_for_unlogged_stops(state: ExecutorState, instrument: TradedInstrumen
 
 
 def search_starts_at(state: ExecutorState, instrument: TradedInstrument) -> int:
-    """Return when the search for unlogged stops may start; 0 for at once.
+    """Return when to start looking for stops that were sent to the venue while the log was down; 0 for at once.
 
-    At a broker, an earlier executor could still place a stop for its own entries just after this one has started.
+    Some brokers have a *fence*: they refuse an earlier executor's stops once this one has used the account. But a
+    stop may still pass just after this one's start, and a duplicate there could open a position. So the search waits.
     """
     if not instrument.market.has_fence or state.is_read_only:
         return 0
+
+    # An earlier executor sends such stops only for its own entries, whose lots this one has inherited.
     has_inherited_stop = any(stop.lot_id in instrument.inherited_lot_ids for stop in instrument.stops_to_search_for())
     return state.started_at + SEND_WITHIN_NS if has_inherited_stop else 0
 
@@ -300,7 +319,8 @@ def _best_known_trigger(instrument: TradedInstrument, stop: RequestedOrder) -> D
 def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | None) -> None:
     """Process the venue's answer to the lookup of one order. `report` is None if the venue does not know the order.
 
-    If the lookup was a search for a stop from an outage of the log, that stop is logged first, so that it is tracked.
+    The lookup may be one step of a search for unlogged stops, which tries their numbered client ids in turn. A stop
+    that it finds is logged first, so that it is tracked like any other order.
     """
     instrument = state.instruments[params.instrument]
     stop = _sought_stops_by_id_to_look_up(state.book, instrument).get(params.id)
@@ -310,7 +330,8 @@ def on_lookup(state: ExecutorState, params: Placement, report: OrderReport | Non
         params = sent_params or params
         _log_found_stop_or_end_search(state, instrument, stop, params, report, was_sent_by_us=sent_params is not None)
 
-        # A stop that the venue lists as rejected has used up its id, so it must not be dropped as if it never existed.
+        # A rejected placement is treated as if it never existed, which would leave its id free. But the venue lists
+        # this one, so its id is used up. It is therefore passed on as an order that has existed and ended.
         if report is not None and report.status == "rejected":
             report = replace(report, status="expired")
 
@@ -330,7 +351,8 @@ def _log_found_stop_or_end_search(
     """Advance the search for stops that were placed while the log was down, with the lookup of one client id.
 
     Such ids are numbered within a series. A stop that turns up is logged, and the first unused id ends the search of
-    its series. `report` is None if the venue does not know the id.
+    its series. `report` is None if the venue does not know the id. A stop that the venue knows needs no step forward
+    here: the caller applies the report, which uses up the id, so that the next lookup tries the following one.
     """
     series = series_of(params.id)
     is_id_used = _is_id_or_later_seen(instrument, params.id)
@@ -402,23 +424,28 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, open_orde
             _adopt_unexpected_stop(state, instrument, report)
     reports.on_open_orders(state, instrument, open_orders)
 
-    # A stop that is in the list needs no lookup of its own. The ids of a series sort by their number.
+    # That has stored the open orders which the log lacks. If the search was about to look one of them up, its report
+    # serves as the answer. They are taken in the order of their ids, since each answer moves the search to the next id.
     for report in sorted(instrument.orders_missing_from_log or (), key=lambda report: report.id):
-        for command in list(queries_for_unlogged_stops(state, instrument)):
-            if isinstance(command, Find) and command.placement.id == report.id:
-                on_lookup(state, command.placement, report)
+        for query in list(queries_for_unlogged_stops(state, instrument)):
+            if isinstance(query, Find) and query.placement.id == report.id:
+                on_lookup(state, query.placement, report)
 
 
 def _adopt_unexpected_stop(state: ExecutorState, instrument: TradedInstrument, report: OrderReport) -> None:
-    """Log an open stop of the book's that no search would find, so that it is tracked."""
-    # It may be attached to an entry whose fill has not been read yet.
+    """Start tracking a stop of the book's that is open at the venue but missing from the log. Nothing is sent.
+
+    This covers the two cases that the search for unlogged stops misses. A client id fits at most one of them.
+    """
+    # First, the stop may have been sent attached to an entry whose fill has not been read yet.
     for entry in (*instrument.working_placements.values(), *instrument.ended_placements.values()):
         if entry.params.stop_id == report.id:
             trades.track_attached_stop(state, instrument, entry, report.quantity)
             instrument.stop_adopted_at = state.now
             instrument.mark_position_stale()
 
-    # Or it was placed without the log, for a stop order that has ended since. That is recorded once the log is back.
+    # Second, it may have been sent while the log was down, for a stop order that has ended since. That is recorded
+    # only once the log is back.
     if state.log_outage_since != 0:
         return
     for stop in instrument.ended_stops.values():
@@ -433,11 +460,12 @@ def must_wait_for_unlogged_stops(state: ExecutorState, instrument: TradedInstrum
 
     Acting earlier could place a stop twice, or cancel one before its fill is booked.
     """
-    # A lookup that keeps failing is not waited for. But at a broker (`has_fence`) a duplicate stop could open a
-    # position, so there a recent list of open orders must take the lookup's place.
-    lacks_recent_list = instrument.market.has_fence and instrument.next_orders_read_at <= state.now
-    client_ids = _sought_stops_by_id_to_look_up(state.book, instrument)
-    if any(lacks_recent_list or not state.keeps_failing(Find, client_id) for client_id in client_ids):
+    # The search goes on while it has ids to look up, but a lookup that keeps failing is not waited for. Where a
+    # duplicate stop could open a position, a recent list of open orders must then take that lookup's place.
+    is_duplicate_dangerous = instrument.market.has_fence  # such brokers lock a second executor out for that reason
+    lacks_recent_list = is_duplicate_dangerous and instrument.next_orders_read_at <= state.now
+    ids_to_look_up = _sought_stops_by_id_to_look_up(state.book, instrument)
+    if any(lacks_recent_list or not state.keeps_failing(Find, client_id) for client_id in ids_to_look_up):
         return True
 
     # After a stop has been found, the trades are read and the other orders are looked up, for a limited time.

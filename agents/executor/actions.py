@@ -139,7 +139,8 @@ def _end_voided_orders(state: ExecutorState, instrument: TradedInstrument, pendi
         if not is_split or (is_old_entry and in_new_shares(order.remaining, action) < action.lot_size):
             log.end_order(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
 
-    # Trades in new shares are booked next, like any late trade of an ended order.
+    # A placement is "ending" when the venue has ended it, but its trades are not all booked. Those in new shares can be
+    # booked only after the split. So it is moved on to "ended" as if they added up, and they are booked as late trades.
     for placement in list(instrument.working_placements.values()):
         if placement.status == "ending":
             log.advance_placement(state, placement, "trades_add_up")

@@ -100,10 +100,13 @@ def _add_order(state: ExecutorState, instrument: TradedInstrument | None, reques
 
     if instrument:
         instrument.orders[request.id] = order
-        instrument.schedule_split_check()
+        instrument.schedule_split_check()  # after an unnoticed split, its quantity and prices would be wrong
         order.cancel_reason = instrument.early_cancel_reasons.pop(request.id, "")
+
+        # The account's owner may have traded, so trades are read before an order that could run against what the owner
+        # now holds. A spot entry cannot, since it only buys and nobody is short there.
         if role == "exit" or (role == "entry" and instrument.market.kind != "spot"):
-            instrument.mark_position_stale()  # the account's owner may have traded
+            instrument.mark_position_stale()
     elif any(_venue_of(request.instrument) == _venue_of(instrument_id) for instrument_id in state.instruments):
         state.stray_orders[request.id] = order
 
@@ -117,7 +120,9 @@ def _venue_of(instrument_id: str) -> str:
 def apply_event(state: ExecutorState, event: Event) -> None:
     """Update the executor's state with one of its own events, such as a fill or a change of an order's status."""
     instrument = state.instruments.get(event.key)
-    if instrument is None:  # the event may reject an order in an instrument that the executor does not trade
+    if instrument is None:
+        # The executor does not trade this instrument. All that it does with an order there is to reject it, so an event
+        # that names such an order ends it. Any other is ignored.
         state.stray_orders.pop(getattr(event, "order", ""), None)
         return
 
@@ -155,7 +160,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
             instrument.owner_holding += event.quantity
             if event.reason == "trade":  # the owner has traded, so the expected balance no longer holds
                 state.expected_balance = None
-            booking.restate_after_corporate_action(instrument, event.cause)
+            booking.restate_after_corporate_action(instrument, event.cause)  # only if the cause is a split or delisting
         case FundingPaid():
             instrument.booked_at_by_event_id[event.id] = event.occurred_at
             instrument.funding_booked_until = max(instrument.funding_booked_until, event.occurred_at)
@@ -167,6 +172,8 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
 
     # Lost orders matter only until the position is flat.
     instrument.has_lost_orders &= instrument.position != ZERO
+
+    # The book and the owner divide a perpetual's funding payments by their positions, which may just have changed.
     booking.record_book_fraction_of_funding(instrument, event.occurred_at)
 
 
@@ -188,9 +195,11 @@ def _remove_order(instrument: TradedInstrument, order_id: str, now: int) -> None
         if order.role == "stop":
             instrument.ended_stops[order_id] = order
 
-            # Where duplicate stops are harmless, an earlier executor may still be sending this one without the log. So
-            # the search for it at the venue pauses, and runs once more when no such request can still be under way.
-            if order.lot_id in instrument.inherited_lot_ids and instrument.market.has_harmless_stops:
+            # The earlier executor that opened this lot may still be running, cut off from the log. It then goes on
+            # sending this stop, if the venue lets stops close only what the account holds. So the search for such
+            # unlogged stops pauses, and runs once more when none can still be under way.
+            is_lot_of_earlier_executor = order.lot_id in instrument.inherited_lot_ids
+            if is_lot_of_earlier_executor and instrument.market.has_harmless_stops:
                 instrument.final_search_at_by_stop[order] = now + SEND_WITHIN_NS
                 order.series_to_search = []
 
@@ -219,7 +228,8 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
         price = event.limit_price or instrument.last_price
         state.buying_power -= event.quantity * price * instrument.market.multiplier
 
-    # A limit exit needs a new quote at its limit before another try, so that the stops return in between.
+    # The position's stops are canceled for each try of a limit exit. So that they are placed again if this try does not
+    # fill, the next one must wait for a new quote at the limit.
     if order.is_limit_exit:
         order.level_reached_at = 0
         instrument.quoted_at = 0
@@ -271,6 +281,8 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
     placement = instrument.find_placement(event.placement)
     if placement is None:
         return
+
+    # These statuses show whether the order has arrived. "ending" means ended at the venue, with trades still to book.
     if event.status in ("open", "ending", "missing"):
         _record_whether_send_arrived(instrument, placement, event)
 
@@ -292,7 +304,8 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
     if event.reason:
         placement.order.last_venue_reason = event.reason
 
-    # An ended placement is remembered for late trades, and a lost one may return. A rejected one never existed.
+    # An "ended" placement is remembered for late trades, and a "lost" one because it may still turn up. A "refused" one
+    # is forgotten: the venue rejected it, so it never existed there.
     if event.status in DONE:
         instrument.working_placements.pop(event.placement, None)
         if event.status != "refused":
@@ -308,16 +321,18 @@ def _record_whether_send_arrived(
     instrument: TradedInstrument, placement: TrackedPlacement, event: PlacementChanged
 ) -> None:
     """Update how many of an order's placements in a row never arrived, now that the venue has or lacks this one."""
-    # A stop that was sent during an outage of the log has a numbered client id. Even if the venue lacks the stop, that
-    # id must not be used again: the venue may have had it and forgotten it.
+    # If this is an unlogged stop, its numbered client id must not be used again, even if the venue lacks the stop: the
+    # venue may have had it and forgotten it.
     instrument.use_up_unlogged_id(event.book, placement)
     if placement.status != "sent":  # its delivery has been counted before
         return
 
+    # An arrival resets the count, with one exception. A triggered stop closes with a market order, and falls back on a
+    # resting stop order while that keeps failing. The count is then the market order's, and the fallback leaves it.
     if event.status == "missing":
         if not placement.is_superseded:
             placement.order.undelivered_tries += 1
-    elif not placement.is_fallback_stop:  # a triggered stop's count is about its market order
+    elif not placement.is_fallback_stop:
         placement.order.undelivered_tries = 0
 
     # A stop that rests supersedes the other stops that were sent for its order: losing one of those is no failure.
@@ -329,14 +344,17 @@ def _record_whether_send_arrived(
 def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderFilled) -> None:
     """Update a fill's placement and its order, the position and the balance."""
     client_id = fill.cause  # empty if no known placement has made the trade
+
+    # An `EXTERNAL` fill is a trade by the account's owner, or a liquidation, that has reduced the book's position.
     if not (client_id or fill.order in instrument.orders or fill.order.startswith(EXTERNAL)):
         return  # no executor writes such a fill
     instrument.booked_at_by_event_id[fill.id] = fill.occurred_at
     instrument.last_price = fill.price
-    instrument.split_suspicion_threshold = (
-        ZERO  # the book has traded, so any unexplained change of shares may be a split
-    )
     _advance_trades_booked_until(instrument, client_id, fill.occurred_at)
+
+    # The book has had shares now, which a split would change. So if the account's holding changes without a trade, even
+    # by a little, that can no longer be put down to the owner.
+    instrument.split_suspicion_threshold = ZERO
 
     placement = instrument.find_placement(client_id)
     order = placement.order if placement else instrument.orders.get(fill.order)

@@ -115,7 +115,8 @@ def _is_worth_waiting_for(instrument: TradedInstrument, unbooked: UnbookedTrade,
 
 
 def is_origin_unclear(state: ExecutorState, instrument: TradedInstrument, unbooked: UnbookedTrade) -> bool:
-    """Return whether a trade that matches no placement may still turn out to be the book's, or to take its coins."""
+    """Return whether it is too early to book a trade that matches no placement as one of the account's owner."""
+    # A lookup may yet link it to one of our placements. A read-only check of the account waits less long for that.
     candidates = _candidate_placements(instrument, unbooked.trade)
     if any(_may_have_made_trade(placement, unbooked, is_read_only=state.is_read_only) for placement in candidates):
         return True
@@ -123,6 +124,9 @@ def is_origin_unclear(state: ExecutorState, instrument: TradedInstrument, unbook
     # It may come from a stop that was sent during an outage of the log, and that is still being searched for.
     if any(stop.request.side == unbooked.trade.side for stop in instrument.stops_to_search_for()):
         return True
+
+    # Its client order id may show that it is ours. And if the owner has sold on spot, only fresh holdings show whether
+    # the coins were the owner's or the book's.
     return _needs_client_id(state, instrument, unbooked) or _spot_sale_awaits_holdings(instrument, unbooked, state.now)
 
 

@@ -62,12 +62,13 @@ def _blocks_other_orders(instrument: TradedInstrument, order: RequestedOrder) ->
     side = order.request.side
     others = [other for other in instrument.orders.values() if other is not order and other.is_wanted]
 
-    # Only the stops and take-profits of a position count, and only once their entry (`lot_id`) has ended.
+    # Only the stops and take-profits of an existing position count. Those whose entry (`lot_id`) is still working, as
+    # this order itself may be, are taken to wait for its fill.
     protective = []
     if instrument.position != ZERO:
         protective = [other for other in others if other.role in PROTECTIVE and other.lot_id not in instrument.orders]
 
-    # In a one-sided market, the venue takes no protective order while an entry is open.
+    # A venue that forbids open buys and sells at once (`is_one_sided`) takes no protective order beside an entry.
     if order.role == "entry":
         opposes_position = instrument.position * SIGN[side] < 0
         return opposes_position or (instrument.market.is_one_sided and bool(protective))

@@ -17,7 +17,8 @@ def book_position_change(
 ) -> None:
     """Change the position by a signed quantity at `price`, and book the cash and the realized PnL.
 
-    What is opened goes into the lot `lot_id`. What is closed comes out of that lot first, then out of the oldest.
+    What is closed comes out of the lot `lot_id` first, then out of the oldest. What is opened goes into that lot, which
+    an entry's first fill has created. If there is none, as for a fill of an unknown order, only the position grows.
     """
     is_reduction = signed_quantity * instrument.position < ZERO
     to_close = min(abs(signed_quantity), abs(instrument.position)) if is_reduction else ZERO
@@ -83,6 +84,9 @@ def restate_after_corporate_action(instrument: TradedInstrument, action_id: str)
     instrument.position = position.quantity
     instrument.cost = position.cost
     instrument.last_price = action.price
+
+    # The executor cancels its orders at the venue before it applies the action, so any placement left is given up. What
+    # the account was found to lack is in old shares, and the next reconciliation measures it again.
     instrument.working_placements = {}
     instrument.shortfall = ZERO
 
@@ -114,9 +118,11 @@ def apply_agreement(state: ExecutorState, instrument: TradedInstrument, event: A
     instrument.trades_booked_until = max(instrument.trades_booked_until, agreed_at)
     instrument.funding_booked_until = max(instrument.funding_booked_until, agreed_at)
 
-    # While the book has shares, a change of the holding without a trade may be a split. Otherwise it is the owner's.
+    # The account's holding may change without a trade. While the book has a position, any such change may be a split.
+    # While it is flat, a change of any size is put down to the owner.
     instrument.split_suspicion_threshold = ZERO if instrument.position != ZERO else UNLIMITED
 
+    # The expected balance counts every position as paid for, but the venue takes no cash for opening a perpetual.
     if event.balance is not None:
         state.expected_balance = event.balance - cost_of_perpetuals(state.instruments.values())
     if event.other_holding is not None:

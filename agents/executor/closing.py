@@ -66,12 +66,14 @@ def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> I
             # A take-profit rests only as the OCO partner of a stop.
             stop = instrument.working_placements.get(placement.oco_partner_id) if role == "take_profit" else placement
             if stop is None or not _may_stop_stay(instrument, stop.order, wanted_stops):
+                # If the stop is only being moved and the venue can amend it, the amendment is sent instead of a cancel.
                 amendment = _amendment_for_move(instrument, placement, wanted_stops)
                 yield VenueCall(Priority.CANCEL, placement, amendment=amendment)
         elif _is_oversized_close(instrument, placement):
             yield VenueCall(Priority.CANCEL, placement)
 
-    # Place those that are missing.
+    # Place those that are missing. While the position is in doubt, a stop or an exit could open an opposite one.
+    # Resting limit exits may need canceling even then, so `_resting_limit_calls` makes that check itself.
     if instrument.can_rely_on_position:
         yield from _immediate_close_calls(state, instrument, close)
         for protective in wanted_stops:
@@ -105,15 +107,17 @@ def _wanted_stops(
         return []
     stops = [protective for protective in protective_orders if protective.order.role == "stop"]
 
-    # No stop is canceled for a closing order that could not be sent anyway. One such case is a stop that was sent but
-    # cannot be found: the closing order must wait for it, unless the venue would keep both from trading.
-    awaits_lost_stop = any(
+    # A stop that was sent but cannot be found may still trade. If the closing order needs that stop gone, it is blocked
+    # until the doubt is settled, unless the venue would let only one of the two fill.
+    is_close_blocked_by_lost_stop = any(
         must_cancel_for(instrument, closing_order, placement.order)
         for placement in instrument.working_placements.values()
         if placement.is_possibly_lost_stop
         and not (instrument.can_rely_on_reduce_only or instrument.is_duplicate_stop_harmless)
     )
-    if is_stop_replacement_blocked(instrument) or awaits_lost_stop or not instrument.can_rely_on_position:
+
+    # All stops stay if they could not be placed again, or if the closing order could not be sent anyway.
+    if is_stop_replacement_blocked(instrument) or is_close_blocked_by_lost_stop or not instrument.can_rely_on_position:
         return stops
 
     # A stop leaves for the closing order, or if it has triggered for less than the venue's minimum quantity.
@@ -134,8 +138,11 @@ def _may_stop_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted_st
     for wanted in wanted_stops:
         if wanted.order is stop:
             return True
-        if wanted.order.request.replaces == stop.request.id and must_rest_before_acceptance(instrument, wanted):
-            # The old stop stays if reduce-only lets both rest at once, or if the new one could not be placed now.
+
+        # The old stop stands in while its replacement has yet to rest at the venue. It stays if reduce-only lets both
+        # rest at once, or if the new one could not be placed now, as while the position is in doubt.
+        is_replacement = wanted.order.request.replaces == stop.request.id
+        if is_replacement and must_rest_before_acceptance(instrument, wanted):
             can_place_new = instrument.can_rely_on_position and not is_stop_replacement_blocked(instrument)
             if instrument.can_rely_on_reduce_only or not can_place_new:
                 return True
@@ -146,7 +153,8 @@ def _amendment_for_move(
     instrument: TradedInstrument, old_stop: TrackedPlacement, wanted_stops: list[ProtectiveOrder]
 ) -> Amendment | None:
     """Return the amendment that turns a resting stop into its replacement and saves a cancel; None if none fits."""
-    # With reduce-only, the new stop is placed beside the old one instead.
+    # An amendment in effect places the new stop, which must wait while the position is in doubt. With reduce-only, none
+    # is needed: the new stop is placed beside the old one.
     if not instrument.can_rely_on_position or instrument.can_rely_on_reduce_only:
         return None
 
@@ -172,7 +180,10 @@ def _immediate_close_calls(
 
     if close is None or close.quantity == ZERO or not has_room_for(instrument, close.order, close.quantity):
         return
-    call = VenueCall(Priority.PROTECT, [_plan_close(close, state.now)], blocked_by_entries_until(instrument))
+
+    # A venue that forbids open buys and sells at once would reject the close while an entry is open, so it waits.
+    due_at = blocked_by_entries_until(instrument)
+    call = VenueCall(Priority.PROTECT, [_plan_close(close, state.now)], due_at)
 
     # An order that seems lost, or a stop that stays at the venue, may have closed the position already, so trades are
     # read just before sending. An order that keeps failing beside its stop skips that read, to spare the rate limit.
@@ -199,8 +210,8 @@ def _resting_limit_calls(
     instrument: TradedInstrument, protective_orders: list[ProtectiveOrder], close: DueClose | None, now: int
 ) -> Iterator[VenueCall]:
     """Yield the calls that place limit exits at the venue, or cancel them while another order needs the position."""
-    # A limit exit reserves its quantity, which a stop or a triggered take-profit needs. A one-sided market takes no buy
-    # and sell at once, so there the exit must also make room for an entry.
+    # A limit exit reserves its quantity, which a stop or a triggered take-profit needs. If the venue forbids open buys
+    # and sells at once (`is_one_sided`), the exit must also make room for an entry.
     must_make_room = any(order.role == "stop" or order.is_triggered for order, _, _ in protective_orders)
     if instrument.market.is_one_sided:
         # Every entry counts, except a stop entry that is not at the venue and still waits for its trigger price.
@@ -225,7 +236,8 @@ def _resting_limit_calls(
         free_quantity = max(unreserved_quantity(instrument, order.request.side), ZERO)
         quantity = tradable_quantity(instrument, min(order.remaining, free_quantity), limit_price)
         if quantity > ZERO:
-            # As a time, an arrival number is long past. So all these calls are due, and the oldest order goes first.
+            # A limit exit protects nothing, so it has only the priority of an entry. As a time, an arrival number is
+            # long past. So all these calls are due, and the oldest order goes first.
             planned = PlannedOrder(order, "limit", quantity, limit_price)
             yield VenueCall(Priority.ENTER, [planned], due_at=order.arrival_number)
 
@@ -243,6 +255,9 @@ def _next_close(
                 if tradable > ZERO:
                     return DueClose(order, tradable)
         return DueClose(in_flight[-1].order, ZERO)
+
+    # Nothing closes beside an unknown order that may close the position too. Nor does anything while the venue would
+    # reject new closing orders: the resting stop would be canceled for the close, and could not be placed again.
     if instrument.may_have_unknown_closing_order or is_stop_replacement_blocked(instrument):
         return None
 
@@ -301,10 +316,13 @@ def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, in_flight:
 
     Past its trigger the stop cannot rest, so waiting would leave the position unprotected.
     """
-    if stop.role != "stop" or not stop.is_triggered or is_stop_replacement_blocked(instrument):
+    if stop.role != "stop" or not stop.is_triggered:
+        return False
+    if is_stop_replacement_blocked(instrument):  # a resting stop, once canceled for the close, could not return
         return False
 
-    # If the stop's own market order is lost, that is repeated once, provided that no entry can fill meanwhile.
+    # If the stop's own market order is lost, that is repeated once. Every working placement must then be a lost close
+    # or a lost stop, so that there is no entry whose fill the surplus order could close.
     tries_in_flight = sum(placement.order is stop for placement in in_flight)
     if tries_in_flight > 0:
         working = instrument.working_placements.values()

@@ -185,6 +185,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
         if (has_orders or instrument.pending_write_offs or instrument.pending_actions) and not state.is_read_only:
             calls += _manage_orders(state, instrument)
         if instrument.is_listed_at_venue:
+            # A stop that an earlier executor sent during an outage of the log may arrive after its order has ended.
             unlogged.schedule_searches_for_ended_stops(instrument, state.now)
             calls += _read_calls(state, instrument)
     calls += entries.resting_entry_lookups(state.instruments.values())
@@ -195,6 +196,7 @@ def _on_tick(state: ExecutorState) -> list[Command]:
 
 def _manage_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterable[VenueCall]:
     """Update an instrument's orders, and return the calls that place, change or cancel them at the venue."""
+    # Stops that were sent during an outage of the log must be found first, or one could be placed twice.
     if instrument.is_listed_at_venue and unlogged.must_wait_for_unlogged_stops(state, instrument):
         return ()
     share_count.update_status(instrument, state.now)
@@ -272,7 +274,8 @@ def _order_calls(state: ExecutorState, instrument: TradedInstrument) -> list[Ven
     if all(call.priority is Priority.POLL for call in calls) and not state.is_stopping:
         calls += entries.entry_calls(state, instrument)
 
-    # In a one-sided market, an order of the account's owner can block ours, so an old list of orders is read again.
+    # If the venue forbids open buys and sells at once (`is_one_sided`), an order of the account's owner can block ours.
+    # So there an old list of the open orders is read again first.
     if instrument.market.is_one_sided and state.now > instrument.orders_read_at + FAST_POLL_NS:
         read = ReadOrders(instrument.market.instrument)
         return [call._replace(payload=read) if _needs_open_orders(state, read, call) else call for call in calls]
@@ -282,7 +285,7 @@ def _order_calls(state: ExecutorState, instrument: TradedInstrument) -> list[Ven
 def _needs_open_orders(state: ExecutorState, read: ReadOrders, call: VenueCall) -> bool:
     """Return whether a call must wait for `read`, a fresh list of the venue's open orders.
 
-    A one-sided market takes no buy and sell at once, so an order of the account's owner can block the book's. An entry
+    The venue forbids open buys and sells at once, so an order of the account's owner can block the book's. An entry
     always waits for the list. Other calls go ahead if the read has failed, so that a position can still be closed.
     """
     payload = call.payload
@@ -303,7 +306,7 @@ def _read_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     """Yield the reads that keep an instrument's orders and trades up to date."""
     instrument_id = instrument.market.instrument
 
-    # Orders whose outcome is unknown are looked up.
+    # Orders whose outcome is unknown are looked up, including stops that may have been sent while the log was down.
     for lookup in unlogged.queries_for_unlogged_stops(state, instrument):
         yield VenueCall(Priority.PROTECT, lookup, unlogged.search_starts_at(state, instrument))
     for placement in instrument.working_placements.values():
@@ -325,7 +328,8 @@ def _read_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     elif has_orders_at_venue and instrument.next_orders_read_at <= state.now:
         yield VenueCall(Priority.POLL, ReadOrders(instrument_id), instrument.next_orders_read_at)
 
-    # Trades are more urgent if the position is in doubt, or the venue has announced one.
+    # Trades are polled only after the first reconciliation, which sets the time from which they count. They are more
+    # urgent if the position is in doubt, or the venue has announced one.
     may_have_traded = instrument.is_position_stale or instrument.working_placements or instrument.position != ZERO
     if instrument.first_reconciled_at != 0 and instrument.next_trades_read_at <= state.now and may_have_traded:
         is_routine = instrument.is_up_to_date and not instrument.has_announced_trade
@@ -356,11 +360,13 @@ def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> P
     """Log one planned order, or both halves of an OCO order, and return the command that sends them."""
     order = planned_orders[0].order
     instrument = state.instruments[order.request.instrument]
-    is_repeatable = _is_repeatable_stop(instrument, planned_orders[0])
+    is_safe_to_resend = _is_repeatable_stop(instrument, planned_orders[0])
 
     if state.log_outage_since == 0:
         client_ids = [_next_client_id(state.book, planned.order) for planned in planned_orders]
-    else:  # without the log, a stop takes the next id of a numbered series, by which it can be found later
+    else:
+        # While the log is down, only single stops are planned, and they are recorded only in a copy of the state. Such
+        # a stop takes the next id of a numbered series, by which it can be found later.
         series = unlogged.series_of_this_executor(instrument, order, state.started_at)
         client_ids = [order.next_unlogged_id(state.book, series)]
         order.series_to_search = [series]
@@ -371,7 +377,7 @@ def _issue_orders(state: ExecutorState, planned_orders: list[PlannedOrder]) -> P
         log.record_placement(state, planned, client_id, send_by, "" if partner_id == client_id else partner_id)
 
     logged_params = [instrument.working_placements[client_id].params for client_id in client_ids]
-    return Place(tuple(replace(params, is_repeatable=is_repeatable) for params in logged_params))
+    return Place(tuple(replace(params, is_repeatable=is_safe_to_resend) for params in logged_params))
 
 
 def _next_client_id(book: str, order: RequestedOrder) -> str:

@@ -74,7 +74,7 @@ def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, entry: Re
     if state.is_stopping and stops_of(instrument, entry):
         return "the executor was stopped, and a fill would have had no stop"
 
-    # In a one-sided market, an open entry can make the venue reject the position's stop or exit.
+    # A venue that forbids open buys and sells at once would reject the position's stop or exit beside an open entry.
     blocking = entries_blocking_close(instrument, are_stops_lifted=are_stops_lifted_for_add(state, instrument))
     if any(placement.order is entry and placement.is_open_and_booked for placement in blocking):
         return BESIDE_OWNER if instrument.owner_orders else "the venue takes no stop or exit while an entry is open"
@@ -137,6 +137,7 @@ def entry_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
 
 def resting_entry_lookups(instruments: Iterable[TradedInstrument]) -> Iterator[VenueCall]:
     """Yield lookups of the resting entries in turn, so that a fill gets its stop sooner than by regular polling."""
+    # `lookup_s` is the time between two lookups that the venue's rate limit allows; 0 if it has no room for any.
     resting = [
         (instrument, placement)
         for instrument in instruments
@@ -151,7 +152,10 @@ def resting_entry_lookups(instruments: Iterable[TradedInstrument]) -> Iterator[V
         interval_ns = int(market.lookup_s * len(resting) * NS_PER_S)
         if interval_ns >= POLL_NS:
             continue
-        if market.is_one_sided:  # the list also shows the owner's orders, which could block the stop
+
+        # If the venue forbids open buys and sells at once (`is_one_sided`), an order of the owner could block the stop.
+        # So there all open orders are read, which shows the owner's too.
+        if market.is_one_sided:
             yield VenueCall(Priority.POLL, ReadOrders(market.instrument), instrument.orders_read_at + interval_ns)
         else:
             yield VenueCall(Priority.POLL, Find(entry.params), max(entry.looked_up_at, entry.changed_at) + interval_ns)
@@ -202,7 +206,7 @@ def _must_wait(state: ExecutorState, instrument: TradedInstrument, entry: Reques
     if instrument.has_shares and instrument.unexplained_change != ZERO:
         return True
 
-    # A one-sided market takes no entry beside a limit exit, so that must be canceled first.
+    # At a venue that forbids open buys and sells at once (`is_one_sided`), a limit exit must be canceled first.
     placements = instrument.working_placements.values()
     if instrument.market.is_one_sided and any(placement.order.is_limit_exit for placement in placements):
         return True

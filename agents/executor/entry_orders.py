@@ -144,6 +144,8 @@ def _plan_within_buying_power(
         log.end_order(state, entry, OrderRejected, reason)
         return None
 
+    # Some venues reject an add, an entry that enlarges a position, while the position's stop rests on the other side.
+    # The add then waits until the stop is off the venue, or is canceled.
     if _is_blocked_by_stop(instrument, entry):
         _suspend_stops_or_cancel_add(state, instrument, entry, price)
         return None
@@ -159,10 +161,11 @@ def _is_blocked_by_stop(instrument: TradedInstrument, entry: RequestedOrder) -> 
 def _suspend_stops_or_cancel_add(
     state: ExecutorState, instrument: TradedInstrument, add: RequestedOrder, price: Decimal
 ) -> None:
-    """Have a position's stops canceled for a few seconds so that an add can be sent, or else end the add.
+    """Have a position's stops canceled for a few seconds so that an add can be sent, or cancel the add, or wait.
 
     This is for a venue that takes no buy and sell at once. The position is unprotected meanwhile, so the stops are
-    lifted only once, and only for an add that can fill at once.
+    lifted (taken off the venue) only once, and only for an add that can fill at once. Nothing changes, and the add
+    waits, while the position is in doubt, since the stops could not be placed again, or while any are lifted already.
     """
     request = add.request
     would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
@@ -297,8 +300,9 @@ def _with_attached_stop(instrument: TradedInstrument, planned: PlannedOrder, pri
     will_rest = (price - limit_price) * SIGN[entry.request.side] > ZERO
 
     # If the entry fills in part, the executor places a stop for that quantity, which the attached stop covers too. The
-    # surplus must not be able to close another lot or open a position. Reduce-only prevents the latter. In a one-sided
-    # market, the entry and its attached stop are canceled before any other stop is placed.
+    # surplus must not be able to close another lot or open a position. Reduce-only prevents the latter. At a venue that
+    # forbids open buys and sells at once (`is_one_sided`), the entry and its attached stop are canceled before any
+    # other stop is placed.
     has_other_entry = any(order.role == "entry" and order is not entry for order in instrument.orders.values())
     is_only_lot = instrument.position == ZERO and not has_other_entry
     is_harmless = instrument.can_rely_on_reduce_only or (

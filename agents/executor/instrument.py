@@ -98,8 +98,9 @@ class TradedInstrument(Struct):
     has_lost_orders: bool = False
     """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
     split_suspicion_threshold: Decimal = UNLIMITED
-    """Up to this change of shares without a trade counts as the owner's. It is 0 if the book has held shares since it
-    last agreed with the venue, and a lot just after a split, since brokers differ in what they do with fractions."""
+    """A larger change of the account's shares without a trade suggests a split; a smaller one is the owner's. It is 0
+    if the book has held shares since it last agreed with the venue, and one lot size just after a split, since brokers
+    differ in what they do with fractions."""
 
     calendar: Calendar | None = None
     """Outside its sessions no quote triggers an order, except a stop that cannot rest. The worker sets it."""
@@ -188,7 +189,7 @@ class TradedInstrument(Struct):
         self.next_trades_read_at = 0
 
     def schedule_split_check(self) -> None:
-        """Require a fresh share count from the broker, to rule out a split, before any order acts on the position.
+        """Have the broker's number of shares read, to rule out a split, before any order acts on the position.
 
         A count that is known to differ keeps that status, which already holds up orders.
         """
@@ -229,9 +230,11 @@ class TradedInstrument(Struct):
         """Return the stops to search for at the venue, because they may have been placed without being logged."""
         stops = []
         for stop in (*self.orders.values(), *self.final_search_at_by_stop):
-            if stop.series_to_search:
-                # A stop whose entry has not filled yet cannot have been placed.
-                awaits_entry_fill = bool(stop.request.protects) and stop.lot_id not in self.lots
+            if stop.series_to_search:  # some prefixes of its client ids have yet to be tried
+                # A stop whose entry has not filled yet, and so has no lot, cannot have been placed. But if the stop has
+                # been sent before or has ended, the lot may be missing because it is closed already.
+                belongs_to_entry = bool(stop.request.protects)  # the entry's id, or empty
+                awaits_entry_fill = belongs_to_entry and stop.lot_id not in self.lots
                 if not awaits_entry_fill or stop.placement_count > 0 or stop.is_ended:
                     stops.append(stop)
         return stops
@@ -239,7 +242,8 @@ class TradedInstrument(Struct):
     def mark_triggered(self, order: RequestedOrder) -> None:
         """Mark a stop or a take-profit as triggered, so that it closes its quantity with a market order.
 
-        Its retry delay is cleared, and the position is checked at the venue again.
+        Its retry delay is cleared. The venue's trades are read first, in case a resting order has filled already, and
+        so is its number of shares, in case the price has only moved because of a split.
         """
         order.is_triggered = True
         order.failures = 0
@@ -338,14 +342,19 @@ class TradedInstrument(Struct):
 
     @property
     def are_stops_limited_to_book_position(self) -> bool:
-        """Whether a surplus stop could neither open a position nor sell what the account's owner holds."""
+        """Whether even a stop for more than the book's position could not reverse it or sell the owner's holding.
+
+        That is so if the venue lets stops close only what the account holds, and the owner holds nothing tradable.
+        """
         market = self.market
         owner_has_holding = abs(self.owner_holding) >= max(market.lot_size, market.min_quantity)
         if market.kind == "spot" and self.last_price != ZERO:  # fees in the coin leave dust after every round trip
             owner_has_holding &= self.owner_holding * self.last_price >= market.min_notional
 
-        has_begun_trading = market.status == "trading" and self.first_reconciled_at != 0
-        return market.has_harmless_stops and has_begun_trading and not owner_has_holding
+        # The owner's holding is known only from the first reconciliation on.
+        is_trading_and_reconciled = market.status == "trading" and self.first_reconciled_at != 0
+        venue_caps_stops_at_holding = market.has_harmless_stops  # by reduce-only, or by locking the shares or coins
+        return venue_caps_stops_at_holding and is_trading_and_reconciled and not owner_has_holding
 
     @property
     def may_have_unknown_closing_order(self) -> bool:
@@ -365,13 +374,14 @@ class TradedInstrument(Struct):
         if self.can_rely_on_reduce_only:  # the venue itself prevents that
             return True
 
-        # The account's holdings must have confirmed the position: the trade history alone does not, because Interactive
-        # Brokers clears it at midnight. A spot market needs no confirmation, since it cannot sell more than is there.
-        is_confirmed = self.is_closable_quantity_known or self.market.kind == "spot"
+        # The account's holdings must have shown the position at least once: the trade history alone is not enough,
+        # because Interactive Brokers clears it at midnight. Spot needs no proof, as it cannot sell more than is there.
+        was_confirmed_once = self.is_closable_quantity_known or self.market.kind == "spot"
 
-        # If trades may have been missed since, only fresh holdings that still cover the position will do.
-        is_current = (self.do_fresh_holdings_cover_position or not self.is_position_stale) and not self.unbooked_trades
-        return is_confirmed and is_current and not self.may_have_unknown_closing_order
+        # If trades may have been missed since then, holdings must have been read again, and must still cover it.
+        is_still_valid = self.do_fresh_holdings_cover_position or not self.is_position_stale
+        is_current = is_still_valid and not self.unbooked_trades
+        return was_confirmed_once and is_current and not self.may_have_unknown_closing_order
 
     @property
     def is_up_to_date(self) -> bool:

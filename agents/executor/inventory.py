@@ -51,7 +51,7 @@ def next_kill_check_at(state: ExecutorState) -> int:
     if any(instrument.position != ZERO or instrument.working_placements for instrument in state.instruments.values()):
         return NEVER
 
-    # Even a clean check is repeated: it counts only if it began after the kill by the operator's clock, which may be
-    # ahead.
+    # The inventory lists what the last reconciliation saw at the venue. Even a clean one is repeated: it counts only if
+    # it began after the kill by the operator's clock, which may be ahead.
     is_confirmed_flat = state.inventory.read_at >= state.killed_at and not state.inventory.book_positions_and_orders
     return state.reconciled_at + (POLL_NS if is_confirmed_flat else FAST_POLL_NS)

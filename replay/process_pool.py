@@ -15,7 +15,7 @@ from loky import BrokenProcessPool, ProcessPoolExecutor
 from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
-from quorum.runtime.garbage_collection import freeze, tune_collector
+from quorum.runtime.garbage_collection import freeze, tune_garbage_collector
 from quorum.runtime.import_path import make_safe, safe_variables
 from quorum.user_code.consent import Handover
 
@@ -175,7 +175,7 @@ def _follow(parent: int, handover: Handover) -> None:
             time.sleep(ORPHAN_CHECK_S)
         os._exit(1)
 
-    tune_collector(has_batches=True)
+    tune_garbage_collector(has_batches=True)
     atexit.register(freeze)
     handover.accept()
     signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 from quorum.schemas.base import Event
 from quorum.schemas.errors import LogError
 from quorum.schemas.topics import FILLS, ORDERS, VERDICTS
-from quorum.streams.supervisor.restart_loop import why_failed
+from quorum.streams.supervisor.restart_loop import explain_expected_error
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
@@ -94,7 +94,7 @@ class EventLog(BookLog):
 
     def why_failed(self, service: str, error: BaseException) -> str:
         """Return the message for an expected error that has ended a service; empty for any other, which is a bug."""
-        return why_failed(service, error)
+        return explain_expected_error(service, error)
 
     def hazards(self) -> list[str]:
         """Return a sentence for each setting by which this log may lose records, with its remedy."""

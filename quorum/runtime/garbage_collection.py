@@ -35,7 +35,7 @@ def freeze() -> None:
         gc.freeze()
 
 
-def tune_collector(*, has_batches: bool) -> None:
+def tune_garbage_collector(*, has_batches: bool) -> None:
     """Make full collections rare in a live process or a worker, because each stops all work for over 100 ms.
 
     A batch of records frees itself unless a collection makes it old, so the threshold is above its size. Without

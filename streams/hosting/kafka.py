@@ -186,7 +186,7 @@ class KafkaProcess(Process):
                 stop.set()
 
         executor_stops = [threading.Event() for _ in self._executors]
-        with Threads(END_S) as threads:
+        with Threads(stop_timeout_s=END_S) as threads:
             for (name, execute), stop in zip(self._executors.items(), executor_stops, strict=True):
                 threads.start(name, partial(work, name, execute), stop)
             if executor_stops:

@@ -169,7 +169,7 @@ class Worker:
 
         # Each service gets a thread. The desk is a Faust application, which needs the main thread.
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
-        threads = Threads(END_S)
+        threads = Threads(stop_timeout_s=END_S)
         for name, factory in services.items():
             threads.start(name, partial(run, name, factory), stopping)
         if "desk" in self._roles:
@@ -265,7 +265,10 @@ class _WithStrategies(WorkerService):
     def turns(self) -> Turns:
         """Run the sequencer's turns, and start the strategies' thread once the partition has books."""
         try:
-            with Threads(STRATEGIES_STOP_TIMEOUT_S) as threads, closing(self._sequencer.turns()) as turns:
+            with (
+                Threads(stop_timeout_s=STRATEGIES_STOP_TIMEOUT_S) as threads,
+                closing(self._sequencer.turns()) as turns,
+            ):
                 for pause_s in turns:
                     has_books = self._sequencer.journaled_count > 0  # records are journaled only for a book
                     if has_books and not threads.running:

@@ -13,7 +13,7 @@ from logging import getLogger
 from typing import Self
 
 from quorum.runtime.crashes import note_crash
-from quorum.runtime.garbage_collection import tune_collector
+from quorum.runtime.garbage_collection import tune_garbage_collector
 from quorum.schemas.errors import OutageError, QuorumError, UnprotectedError
 from quorum.streams.supervisor.monitoring.health import Health
 
@@ -25,7 +25,7 @@ log = getLogger("quorum.worker")
 
 def tune_interpreter() -> None:
     """Make the garbage collector pause a worker process less often. The command line calls this once."""
-    tune_collector(has_batches=True)
+    tune_garbage_collector(has_batches=True)
 
 
 class WorkerService(ABC):
@@ -75,9 +75,9 @@ class Probe(WorkerService):
 class Threads:
     """Threads that are stopped one by one, or all at the end of a `with` block. One thread owns them."""
 
-    def __init__(self, end_s: float | None = None) -> None:
-        """`end_s` is how long to wait for threads to stop; without it, as long as they take."""
-        self._stop_timeout_s = end_s
+    def __init__(self, stop_timeout_s: float | None = None) -> None:
+        """`stop_timeout_s` is how long to wait for threads to stop; without it, as long as they take."""
+        self._stop_timeout_s = stop_timeout_s
         self.running: dict[str, tuple[threading.Thread, threading.Event]] = {}
         self.failures: dict[str, BaseException] = {}
         """What has ended the services of `run_once`, by name."""
@@ -123,7 +123,7 @@ class Threads:
                 thread.join(max(0.0, began_s + self._stop_timeout_s - time.monotonic()))
 
 
-def why_failed(_service: str, error: BaseException) -> str:
+def explain_expected_error(_service: str, error: BaseException) -> str:
     """Return the message of an expected error (QuorumError or OSError), or an empty string for any other: a crash."""
     if isinstance(error, QuorumError | OSError):
         return str(error) or type(error).__name__

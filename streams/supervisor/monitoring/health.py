@@ -80,30 +80,33 @@ class Health:
         """Report that a service is running."""
         self._set_status(service, "running")
 
-    def restarting(self, service: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
+    def restarting(self, service: str, error: str, *, retry_after_s: float = 0.0, jitter: float = 1.0) -> float:
         """Report that a service ended with `error` and will be restarted. Return the seconds to wait before that.
 
-        The wait doubles each time, and is short again once the service has worked. `asked_s` is a wait that a server
-        has asked for, and `draw` is the random number for jitter; see `backoff_s`.
+        The wait doubles each time, and is short again once the service has worked. It is at least `retry_after_s`,
+        which a server has asked for. `jitter` is a random number from 0 (half the wait) to 1 (all of it).
         """
-        return self._record_failure(service, "restarting", error, asked_s, draw)
+        return self._record_failure(service, "restarting", error, retry_after_s, jitter)
 
-    def waiting(self, service: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
+    def waiting(self, service: str, error: str, *, retry_after_s: float = 0.0, jitter: float = 1.0) -> float:
         """Report that a service failed because a venue or a data source is down. Return the seconds until it retries.
 
         The worker is then not ready. Unlike with `restarting`, it stays healthy however long that lasts, because a new
-        process would fare no better. The arguments are those of `restarting`.
+        process would fare no better. The wait grows with each failure. It is at least `retry_after_s`, which a server
+        has asked for. `jitter` is a random number from 0, which halves the wait, to 1, which leaves it unchanged.
         """
-        return self._record_failure(service, "waiting", error, asked_s, draw)
+        return self._record_failure(service, "waiting", error, retry_after_s, jitter)
 
-    def _record_failure(self, service: str, state: State, error: str, asked_s: float, draw: float) -> float:
+    def _record_failure(self, service: str, state: State, error: str, retry_after_s: float, jitter: float) -> float:
         """Record and count a service's failure. Return the seconds to wait, which double with each failure in a row.
 
-        The wait is at least `asked_s`, which a server has asked for. `draw` is a random number for jitter.
+        The wait is at least `retry_after_s`, which a server has asked for. `jitter` is a random number from 0 to 1.
         """
         self._set_status(service, state, error, has_failed=True)
         metrics.RESTARTS.labels(service).inc()
-        return backoff_s(self._services[service].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
+        return backoff_s(
+            self._services[service].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=retry_after_s, draw=jitter
+        )
 
     def gone(self, service: str) -> None:
         """Remove a service that ended normally, because its work is done elsewhere now."""

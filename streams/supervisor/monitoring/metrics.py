@@ -45,7 +45,7 @@ SLOW_S = (0.05, 0.1, 0.25, 0.5, 1, 2, 3, 5, 8, 13, 20, 30, 60, 120)
 SEQUENCED = Total("quorum_sequencer_records", "Input records processed, including refused ones.", ["journal", "topic"])
 REFUSED = Total("quorum_sequencer_refused", "Input records refused.", ["topic", "reason"])
 UNREAD = Total("quorum_sequencer_unread", "Input records that no book reads.", ["topic"])
-ENTRIES = Total("quorum_journal_entries", "Journal records written.", ["book"])
+JOURNAL_RECORDS = Total("quorum_journal_entries", "Journal records written.", ["book"])
 SEQUENCER_LAG = Gauge(
     "quorum_sequencer_lag_offsets", "Input offsets not yet sequenced.", ["journal", "topic", "partition"]
 )
@@ -135,14 +135,14 @@ class SequencerMeter:
         """Count new journal records from here on. `seqs` has the number of each book's last record."""
         self._seqs = dict(seqs)
         for book in seqs:
-            ENTRIES.labels(book)  # creates the series, so that it shows 0 before the first record
+            JOURNAL_RECORDS.labels(book)  # creates the series, so that it shows 0 before the first record
 
     def processed(self, topics: Iterable[str]) -> None:
         """Count input records by topic."""
         for topic, count in Counter(topics).items():
             SEQUENCED.labels(self._partition, topic).inc(count)
 
-    def unread(self, topic: str) -> None:
+    def count_input_without_book(self, topic: str) -> None:
         """Count a record that no book reads."""
         UNREAD.labels(topic).inc()
 
@@ -150,10 +150,10 @@ class SequencerMeter:
         """Count a written transaction, given each book's last journal record and the dead letters."""
         for book, seq in seqs.items():
             if seq > self._seqs.get(book, 0):
-                ENTRIES.labels(book).inc(seq - self._seqs.get(book, 0))
+                JOURNAL_RECORDS.labels(book).inc(seq - self._seqs.get(book, 0))
                 self._seqs[book] = seq
         for dead_letter in dead_letters:
-            topic, _, _ = dead_letter.position.partition("/")
+            topic, _, _ = dead_letter.position.partition("/")  # it is "topic/partition/offset"
             REFUSED.labels(topic, reason_class(dead_letter.reason)).inc()
 
     def lags(self, lags: Iterable[tuple[str, int, int]]) -> None:
@@ -239,6 +239,8 @@ class DeskMeter:
             remove_series(gauge, names)
         for name in names:
             _SHOWN_GAUGES.pop(name, None)
+
+        # The whole partition may have left. If it still has books here, the next measurement sets its lag again.
         remove_series(DESK_LAG, {self._partition})
 
     def _forget_unsent(self) -> None:
@@ -282,19 +284,19 @@ class FeedMeter:
     def __init__(self, feed: str, streams: Sequence[tuple[type[Event], str]]) -> None:
         """`streams` are pairs of an event type and a key. For each, the time since its last event is shown."""
         self._feed = feed
-        self._last_event_at: dict[tuple[type[Event], str], int | None] = dict.fromkeys(streams)
+        self._last_event_at_by_watched_stream: dict[tuple[type[Event], str], int | None] = dict.fromkeys(streams)
 
         # This creates the series, so that they show 0 before the first error.
         FEED_FAILURES.labels(feed)
         FEED_REFUSED.labels(feed)
 
     def published(self, event: Event) -> None:
-        """Count an event that was passed on."""
+        """Count an event that was passed on, and keep its time if its stream is one that is watched for silence."""
         kind = type(event)
         FED.labels(self._feed, kind.__name__).inc()
         FEED_LAG.labels(self._feed, kind.__name__).set((event.observed_at - event.occurred_at) / NS_PER_S)
-        if (kind, event.key) in self._last_event_at:
-            self._last_event_at[kind, event.key] = event.observed_at
+        if (kind, event.key) in self._last_event_at_by_watched_stream:
+            self._last_event_at_by_watched_stream[kind, event.key] = event.observed_at
 
     def skipped(self, reason: str) -> None:
         """Count an event that was skipped on purpose. `reason` is a fixed word, never text from outside."""
@@ -310,7 +312,7 @@ class FeedMeter:
 
     def update_staleness(self, now: int) -> None:
         """Update the staleness of the streams at `now`, in ns. A stream without events yet has none."""
-        for (kind, key), last_event_at in self._last_event_at.items():
+        for (kind, key), last_event_at in self._last_event_at_by_watched_stream.items():
             if last_event_at is not None:
                 FEED_STALENESS.labels(self._feed, kind.__name__, key).set(max(0, now - last_event_at) / NS_PER_S)
 

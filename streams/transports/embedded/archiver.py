@@ -46,7 +46,7 @@ class EmbeddedArchiver(WorkerService):
         self._lake = self._archived.lake
         self._clock = clock
         self._upload_location = f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}" if lake else ""
-        self._is_up_to_date = False
+        self._is_all_pruned_and_uploaded = False
         """Whether every archived segment's rows are deleted and its files uploaded. It is unknown at the start."""
         self._last_alert_day = 0
         """The day of the last alert, counted from 1970."""
@@ -74,17 +74,19 @@ class EmbeddedArchiver(WorkerService):
         Raises LogError, StoreError or OSError.
         """
         # Deleting what an interrupted pass has left comes first, because it makes room on the disk.
-        if not self._is_up_to_date:
+        if not self._is_all_pruned_and_uploaded:
             yield from self._archived.prune()
 
         while self._archive_next_segment():
-            self._is_up_to_date = False
+            self._is_all_pruned_and_uploaded = False
             yield from self._archived.prune()
 
-        if not self._is_up_to_date and self._archived.newest_manifest():
-            EmbeddedWatcher.save(self._store)  # an upgrade may have made the cached overview useless
+        if not self._is_all_pruned_and_uploaded and self._archived.newest_manifest():
+            # Status displays start from a cached overview of the book, so that they need not read the archived rows.
+            # It must cover the new segments, and an upgrade of Quorum may have made the old one useless.
+            EmbeddedWatcher.save(self._store)
             yield from self._upload()
-        self._is_up_to_date = True
+        self._is_all_pruned_and_uploaded = True
 
     def _first_needed_position(self) -> int:
         """Return the first position that a restart of the book may read. Rows from there on must stay in SQLite."""
@@ -149,7 +151,7 @@ class EmbeddedArchiver(WorkerService):
         text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
         log.warning(text)
 
-        # If the log itself cannot be written, neither can this alert. The sentinel reports that.
+        # If the log itself cannot be written, neither can this alert. A watchdog service reports that instead.
         day = now // NS_PER_DAY
         if day != self._last_alert_day and not self._store.failure:
             alert = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, severity="warning", text=text)

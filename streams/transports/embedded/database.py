@@ -28,7 +28,7 @@ PAGE_ROWS = 2_000
 """Rows per query. No reader keeps a transaction open, because that would let the write-ahead log grow."""
 BUSY_S = 10.0
 _CACHED_STATEMENTS = 40
-LAST_POSITION = 1 << 62
+NO_LIMIT = 1 << 62
 """A number above every position, time and count of rows, which stands for "no limit" in a query."""
 _SCHEMA = """
 BEGIN;

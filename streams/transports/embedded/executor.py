@@ -38,8 +38,8 @@ class _CachedReplay(NamedTuple):
     final_state: ExecutorState
     applied_ids: list[tuple[type[Event], str]]
     """The type and id of the last events that were applied, by which a repeat is recognized."""
-    positions: dict[str, int]
-    """The last position that was read in each topic."""
+    last_read_rows: dict[str, int]
+    """The number of the last row that was read in each topic."""
 
 
 class EmbeddedVenueExecutor(Executing):
@@ -82,11 +82,15 @@ class DriverLog:
         self._clock = clock
         self._cursor = Cursor(store, {ORDERS: 0, FILLS: 0})
         self._cache = Cache(store, f"executor-{venue}", (ORDERS, FILLS))
-        self._initial_state: ExecutorState | None = None
+        self._start_of_last_replay: ExecutorState | None = None
         self._events_since_cached = 0
 
     def replayed(self, start: ExecutorState) -> ExecutorState:
-        """Return the executor's state after applying the log's orders and fills to the initial state `start`.
+        """Return the executor's state after applying the log's orders and fills to the initial state `start`."""
+        return self._replay_and_update_cache(start)
+
+    def _replay_and_update_cache(self, start: ExecutorState) -> ExecutorState:
+        """Apply the log's orders and fills to the executor's initial state `start`, and return the resulting state.
 
         A cached replay from the same initial state is continued, and cached again. The cache has only what follows from
         the log, never the running executor's state.
@@ -94,8 +98,8 @@ class DriverLog:
         replay: _CachedReplay | None = self._cache.load()
         if not replay or replay.initial_state != start:
             replay = _CachedReplay(start, deepcopy(start), [], {ORDERS: 0, FILLS: 0})
-        self._initial_state = replay.initial_state
-        self._cursor.after = replay.positions
+        self._start_of_last_replay = replay.initial_state
+        self._cursor.after = replay.last_read_rows
         state = replay.final_state
 
         events = self.read()
@@ -103,7 +107,7 @@ class DriverLog:
         self._events_since_cached = 0
         replay_log(state, events, applied_ids)
 
-        # Only a long replay is worth caching. Booked trades and old ids are dropped, so the cache does not grow.
+        # Only a long replay is worth caching. The ids of old trades and events are dropped, so it does not grow.
         if len(events) >= SAVE_EVERY_EVENTS:
             for instrument in state.instruments.values():
                 forget_old_event_ids(instrument)
@@ -134,8 +138,9 @@ class DriverLog:
         self._store.append([(EXECUTORS, report)], self._clock())
 
         # This is a good time to bring the cache up to date, because no placement waits to be sent.
-        if self._initial_state and self._events_since_cached >= SAVE_EVERY_EVENTS:
-            self.replayed(self._initial_state)
+        # There is nothing to refresh before the executor's first replay, which it does at its start.
+        if self._start_of_last_replay and self._events_since_cached >= SAVE_EVERY_EVENTS:
+            self._replay_and_update_cache(self._start_of_last_replay)
 
 
 class EmbeddedHalts:

@@ -52,11 +52,12 @@ class EmbeddedGateway(WorkerService):
     def open(self) -> Answering:
         """Build the `Answering` that calls the models, with the last day's spending and verdicts from the log."""
         publish = self._log.publisher(self._clock).publish
-        answering = Answering(self._books, publish, self._clock, outside=live_clients(self._log))
+        build_model_api_clients = live_clients(self._log)
+        answering = Answering(self._books, publish, self._clock, outside=build_model_api_clients)
 
         # A restart must not reset the budgets, nor pay again for a question that has its verdict.
         calls = [call for call in self._recent_events(CALLS) if isinstance(call, ModelCall)]
-        for account in answering.accounts.values():
+        for account in answering.accounts.values():  # at most one, because a SQLite log has only one book
             for call in calls:
                 account.budget.apply(call)
             account.log = self  # so each model call is stored through `append`

@@ -89,21 +89,21 @@ class TradingState:
         """Restore the desk and the account from their snapshots, and replay the journal since. This writes nothing."""
         self._log = event_log
         store = event_log.store
-        self.desk, self.account, self.position = self._restore_snapshots()
+        self.desk, self.account, self.last_applied_row = self._restore_snapshots()
         self._is_account_working = True
         self._halt_events: list[Event] = []
         """The event that halts the book after the paper account has failed, until `answers` has returned it."""
 
         # The account must not give the answers again that the log already has.
-        stored_answers = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
+        stored_answers = chain.from_iterable(store.pages({PAPER_FILLS: self.last_applied_row}))
         self.account.mark_produced([event for event in map(store.event, stored_answers) if isinstance(event, Answer)])
         if progress := store.last(PROGRESS):
             self._replay_journal(cast("JournalProcessed", store.event(progress)), now)
 
     def _restore_snapshots(self) -> tuple[BookRunner, PaperBook, int]:
-        """Return the desk and the paper account from their snapshots, and the log position to continue after.
+        """Return the desk and the paper account from their snapshots, and the log's row to continue after.
 
-        Without a usable pair of snapshots, both are new and the position is 0.
+        Without a usable pair of snapshots, both are new and the row number is 0.
         """
         store = self._log.store
         name = self._log.book
@@ -114,7 +114,7 @@ class TradingState:
         if desk_row and account_row:
             desk_state = cast("StateSaved", store.event(desk_row))
             account_state = cast("StateSaved", store.event(account_row))
-            # Both continue from one position, so their snapshots must reflect the same journal record.
+            # Both continue from one row, so their snapshots must reflect the same journal record.
             if desk_state.seq == account_state.seq and desk.restore(desk_state) and account.restore(account_state):
                 return desk, account, desk_row.position
             log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
@@ -136,14 +136,14 @@ class TradingState:
         """
         store = self._log.store
         desk = self.desk
-        for rows in store.pages({JOURNAL: self.position}):
+        for rows in store.pages({JOURNAL: self.last_applied_row}):
             page = [(row, store.event(row)) for row in rows]
             covered = [(row, record) for row, record in page if record.seq <= last_progress.seq]
             committed_at = {record.seq: row.written_at for row, record in covered}
             self.decide([record for _, record in covered], committed_at.get)
             if covered:
                 last_row, _ = covered[-1]
-                self.position = last_row.position
+                self.last_applied_row = last_row.position
             has_reached_report = len(covered) < len(rows)
             if has_reached_report or desk.failure:
                 break
@@ -172,7 +172,10 @@ class TradingState:
     def _feed_account(
         self, records: Sequence[Event], emitted: Sequence[Event], commit_time_of: Callable[[int], int | None]
     ) -> None:
-        """Pass journal records to the paper account, with the orders and settings that the desk has emitted."""
+        """Pass journal records to the paper account, with the orders and settings that the desk has emitted.
+
+        The account then runs its simulated exchange over those records.
+        """
         account = self.account
         for record in records:
             account.add_record(0, record)  # 0 stands for the Kafka offset, here and below
@@ -182,6 +185,8 @@ class TradingState:
                 account.add_order(0, cast("Order", event), commit_time_of(event.seq) or 0)
             elif topic == BOOKS:
                 account.add_settings_answer(0, event)
+
+        # The account must not run ahead of the desk, so it first notes the desk's last record and count of orders.
         account.update_progress(self.desk)
         account.advance()
 
@@ -330,7 +335,7 @@ class EmbeddedRunner(WorkerService):
 
         # The journal goes on while an error has stopped the desk, so it may have records without a decision.
         if not desk.failure:
-            for rows in store.pages({JOURNAL: trading.position}):
+            for rows in store.pages({JOURNAL: trading.last_applied_row}):
                 decisions = self._decide(list(map(store.event, rows)), now)
                 store.append(decisions + self._take_progress_report(), now)
         self._apply_settings_to_intake()
@@ -477,7 +482,7 @@ class EmbeddedRunner(WorkerService):
             elif reading_books:
                 dead_letters.append(refusal(raw_input, event.id, f"only the book {self._book_name} runs here", now))
             else:
-                self._sequencer_meter.unread(raw_input.topic)
+                self._sequencer_meter.count_input_without_book(raw_input.topic)
         return records, dead_letters
 
     def _decide(self, records: Sequence[Event], now: int) -> EventsWithTopics:
@@ -506,8 +511,9 @@ class EmbeddedRunner(WorkerService):
 
     def _apply_settings_to_intake(self) -> None:
         """Have the intake accept the inputs that the book's present settings read, if those settings have changed."""
-        running = self.trading.desk.running
-        settings = running.desk.book if running.desk else None
+        book_runner = self.trading.desk
+        desk = book_runner.running.desk  # None until the journal has the book's first settings
+        settings = desk.book if desk else None
 
         # Without settings it is done each time, because the book takes commands as soon as its journal has begun.
         if settings is None or settings is not self._settings:

@@ -22,7 +22,7 @@ from quorum.lake.format.chain_elements import digest_of
 from quorum.lake.format.embedded import MANIFESTS, StoredEvent, rows_of
 from quorum.schemas.errors import LogError, StoreError
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL, ORDERS, TOPICS
-from quorum.streams.transports.embedded.database import FORMAT_WITH_ARCHIVE, LAST_POSITION, PAGE_ROWS, SELECT, Database
+from quorum.streams.transports.embedded.database import FORMAT_WITH_ARCHIVE, NO_LIMIT, PAGE_ROWS, SELECT, Database
 
 LAKE = "lake"
 _NEVER_PRUNED_TOPICS = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
@@ -107,9 +107,10 @@ class ParquetTier:
 
     @contextmanager
     def owned(self) -> Iterator[None]:
-        """Cache the result of `ends`, the positions up to which each topic is archived, during the block.
+        """Cache the result of `ends`, the last archived row number of each topic, during the block.
 
-        Only the process that owns the log may do this: it is the only one that archives, so its cache stays right.
+        Only the process that runs the book, and so has locked the log, may do this. It is the only one that
+        archives, so its cache stays right.
         """
         self._cached_ends = self.ends()
         try:
@@ -200,7 +201,7 @@ class ParquetTier:
             if is_market_or_text_stream(stream)
         }
 
-    def _nth_newest_position(self, column: str, name: str, skipped: int, last: int = LAST_POSITION) -> int:
+    def _nth_newest_position(self, column: str, name: str, skipped: int, last: int = NO_LIMIT) -> int:
         """Return the position of a topic's or a stream's newest row up to `last`, not counting the `skipped` newest.
 
         Return 0 if it has too few rows.
@@ -285,10 +286,12 @@ class ParquetTier:
         self._decoded_segment = {}
 
     def old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[StoredEvent]]:
-        """Yield a topic's archived rows up to the position `last`, newest block first, each block oldest row first.
+        """Yield a topic's archived rows up to the row number `last`, newest block first, each block oldest row first.
 
         Unless `stream` is empty, only journal records that came from that input topic are read.
         """
+        # A segment is a range of rows that were archived together, in one file for each topic and stream. The column
+        # `segment` has the row number at which it begins, and the column `last` that of the file's last row.
         files = self._select_files(
             "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
         )

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_trusted, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
-from quorum.streams.transports.embedded.database import LAST_POSITION, PAGE_ROWS, SELECT, Database
+from quorum.streams.transports.embedded.database import NO_LIMIT, PAGE_ROWS, SELECT, Database
 from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_market_or_text_stream, rows_in_range
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC
@@ -207,7 +207,7 @@ class SqliteStore:
         return self._commit(statements, {topic for topic, _, _, _, _ in rows})
 
     def _commit(self, statements: Iterable[tuple[str, Sequence[object]]], topics: set[str]) -> int:
-        """Run SQL statements that write to `topics`, and wake those topics' readers. Return the last row's position.
+        """Run SQL statements that write to `topics`, and wake those topics' readers. Return the last row's number.
 
         Raises LogError if the write fails, and keeps the reason in `failure` until a later one succeeds.
         """
@@ -221,10 +221,10 @@ class SqliteStore:
             raise
         self.failure = ""
 
-        # This process's readers of these topics need not wait for their next poll.
+        # This process's readers of these topics need not wait for their next poll: their last read counts as long ago.
         for cursor in self._cursors:
             if not topics.isdisjoint(cursor.wakes_on):
-                cursor.read_s = -inf
+                cursor.last_read_monotonic_s = -inf
                 cursor.wake.set()
 
         # Frequent checkpoints are short. SQLite's automatic ones would delay a commit for longer.
@@ -282,9 +282,7 @@ class SqliteStore:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
-    def journal_blocks[T](
-        self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION
-    ) -> Iterator[list[T]]:
+    def journal_blocks[T](self, decode: Callable[[bytes], T], after: int, until: int = NO_LIMIT) -> Iterator[list[T]]:
         """Yield the journal records after the position `after` and through `until`, decoded and in blocks.
 
         This is faster than `pages`. Every row that a query returns gives up the interpreter lock, so SQLite joins each
@@ -317,7 +315,7 @@ class SqliteStore:
         newest `PAGE_ROWS` rows are then guaranteed.
         """
         sql = f"{SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"
-        oldest_yielded = LAST_POSITION
+        oldest_yielded = NO_LIMIT
         block_size = 16
         topic, stream = (JOURNAL, name) if by_stream else (name, "")
         while True:
@@ -340,10 +338,8 @@ class SqliteStore:
         rows = self.database.query(f"{SELECT} WHERE topic = ? ORDER BY position DESC LIMIT 1", topic)
         return StoredEvent._make(rows[0]) if rows else None
 
-    def position_before(
-        self, topic: str, since: int = LAST_POSITION, *, min_rows: int = 0, max_rows: int = LAST_POSITION
-    ) -> int:
-        """Return the position just before a topic's rows that were written at or after the time `since`, in ns.
+    def position_before(self, topic: str, since: int = NO_LIMIT, *, min_rows: int = 0, max_rows: int = NO_LIMIT) -> int:
+        """Return the position (row number) just before a topic's rows written at or after the time `since`, in ns.
 
         The position is moved so that at least `min_rows` and at most `max_rows` rows follow it. It is 0 for the topic's
         start. With the defaults, it is that of the newest row. With `since=0`, the newest `max_rows` rows follow it.
@@ -389,7 +385,7 @@ class Cursor:
         self.after = dict(after)
         self.wakes_on = frozenset(after if wakes_on is None else wakes_on)
         self.wake = threading.Event()
-        self.read_s = -inf
+        self.last_read_monotonic_s = -inf
         """Monotonic time of the last read, in seconds; minus infinity if more rows are known to wait."""
 
     def read(self, min_interval_s: float = 0.0) -> list[StoredEvent]:
@@ -398,13 +394,13 @@ class Cursor:
         With `min_interval_s`, rows written by other processes are looked for only once in that many seconds.
         """
         now = time.monotonic()
-        if now < self.read_s + min_interval_s:
+        if now < self.last_read_monotonic_s + min_interval_s:
             return []
-        self.read_s = now
+        self.last_read_monotonic_s = now
         rows = self._store.page(self.after)
         self.after.update((row.topic, row.position) for row in rows)
         if len(rows) == PAGE_ROWS:  # more may be waiting, so the next call must not skip its query
-            self.read_s = -inf
+            self.last_read_monotonic_s = -inf
         return rows
 
     def catch_up(self) -> Iterator[list[StoredEvent]]:

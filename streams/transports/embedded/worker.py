@@ -7,10 +7,16 @@ from contextlib import contextmanager
 from functools import partial
 from operator import attrgetter
 
-from quorum.runtime.garbage_collection import tune_collector
+from quorum.runtime.garbage_collection import tune_garbage_collector
 from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, WorkerService, restart_on_failure, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import (
+    Threads,
+    WorkerService,
+    explain_expected_error,
+    restart_on_failure,
+    supervise,
+)
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.transports.embedded.host import EmbeddedRunner
@@ -44,11 +50,12 @@ class EmbeddedWorker:
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
         """Run the sequencer, the desk and the paper executor (the `EmbeddedRunner`) in a thread during the block.
 
-        That thread sets `stopping` if the book retires or loses its file. Raises ReplacedError in the latter case.
+        That thread sets `stopping` if the book retires, or if its SQLite files are deleted or replaced on disk. The
+        latter raises ReplacedError, because another process may run the book by then.
         """
         sys.setswitchinterval(SWITCH_S)
-        tune_collector(has_batches=False)
-        with Threads(END_S) as threads:
+        tune_garbage_collector(has_batches=False)
+        with Threads(stop_timeout_s=END_S) as threads:
             threads.start(RUNNER_NAME, partial(self._supervise_runner, stopping))
             yield
         if self._replaced_error:
@@ -68,7 +75,7 @@ class EmbeddedWorker:
                 self._replaced_error = error  # no restart, because another process may run the book by now
 
         self._health.starting(RUNNER_NAME)
-        restart_on_failure(why_failed, self._health, RUNNER_NAME, run_once, thread_stop)
+        restart_on_failure(explain_expected_error, self._health, RUNNER_NAME, run_once, thread_stop)
         self._runner.inbox.close()
         process_stopping.set()
 
@@ -93,11 +100,11 @@ class EmbeddedWorker:
 
         def supervise_service(name: str, make_service: Callable[[], WorkerService], stop: threading.Event) -> None:
             try:
-                supervise(why_failed, self._health, name, make_service, stop)
+                supervise(explain_expected_error, self._health, name, make_service, stop)
             except UnprotectedError as error:
                 unprotected_reasons.append(str(error))
 
-        with Threads(END_S) as threads:
+        with Threads(stop_timeout_s=END_S) as threads:
             for name, make_service in services.items():
                 threads.start(name, partial(supervise_service, name, make_service))
             stopping.wait()

@@ -182,6 +182,8 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
     the broker treats the earlier ones as duplicates when they are retried: they are lost, but reported as delivered.
     """
     topics = [topic for topic in PARTITIONS_OF if kafka.name(topic) in existing]
+
+    # The offsets are not needed. Only a partition's leader answers this request, which is retried until each does.
     bounds_of(kafka, current_partitions(kafka, topics, CHANGE_TIMEOUT_S), CHANGE_TIMEOUT_S)
 
 

@@ -13,7 +13,7 @@ from confluent_kafka.admin import AclOperation, ResourceType
 
 from quorum.schemas.errors import KafkaError, LogError
 from quorum.schemas.topics import READERS, TOPICS, Role
-from quorum.streams.supervisor.restart_loop import why_failed
+from quorum.streams.supervisor.restart_loop import explain_expected_error
 from quorum.streams.transports.kafka.cluster import Cluster, missing_topics_message
 from quorum.streams.transports.kafka.settings import Kafka
 
@@ -152,7 +152,7 @@ def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
 
     The message names a missing topic or consumer group permission, which Kafka's clients do not.
     """
-    reason = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
+    reason = str(error) if isinstance(error, KafkaException) else explain_expected_error(role, error)
     if role in ROLES and re.search("group_?authorization_?failed", reason, re.IGNORECASE):
         return missing_rights_message(
             kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]]

@@ -23,7 +23,7 @@ from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Turns, WorkerService, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, explain_expected_error, supervise
 
 IDLE_S = 0.1
 PATIENCE_NS = NS_PER_S // 2
@@ -114,7 +114,7 @@ class Standby(WorkerService):
 
     def supervised(self, health: Health, stopping: threading.Event) -> None:
         """Work until `stopping` is set. After a crash, report it and start again from the driver's state."""
-        supervise(why_failed, health, "standby", lambda: self, stopping)
+        supervise(explain_expected_error, health, "standby", lambda: self, stopping)
 
     def work(self) -> bool:
         """Make the most urgent call to the venue, if the executor's main thread is held up by the log or recovering.

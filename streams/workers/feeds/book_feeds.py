@@ -202,7 +202,7 @@ class BookFeeds(WorkerService):
     def _report_health(self) -> float:
         """Report whether a book waits for its history, and return the seconds until that is requested again."""
         if longest_outage := max(self._outages.values(), key=lambda outage: outage.retry_after_s, default=None):
-            return self._health.waiting(SERVICE_NAME, str(longest_outage), asked_s=longest_outage.retry_after_s)
+            return self._health.waiting(SERVICE_NAME, str(longest_outage), retry_after_s=longest_outage.retry_after_s)
         self._health.running(SERVICE_NAME)
         return 0.0
 

@@ -303,7 +303,7 @@ class FeedRunner(WorkerService):
         """Report a failure, and return the seconds to wait: more each time, and at least what the source asks for."""
         self._meter.failed()
         retry_after_s = getattr(error, "retry_after_s", 0.0)
-        return self._health.waiting(self._service_name, str(error), asked_s=retry_after_s, draw=self._jitter())
+        return self._health.waiting(self._service_name, str(error), retry_after_s=retry_after_s, jitter=self._jitter())
 
     def _why_silent(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""

@@ -504,7 +504,7 @@ class Sequencer(WorkerService):
         if topic in PUBLIC:  # market data and texts, which go to every book that reads their key
             if self._intake.is_unread(topic, head):
                 if self._refuses_for_all:  # one sequencer counts for all
-                    self._meter.unread(topic)
+                    self._meter.count_input_without_book(topic)
                 return False
             # Each sequencer validates the prices of its books only, so that none has to decode all.
             return head.key in self._instruments or not head.is_market_data_on(topic)

@@ -18,7 +18,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.errors import DeniedError, OutageError, UnreachableError, VenueError
 from quorum.streams.ops.feed_history import check_feeds
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import restart_on_failure, why_failed
+from quorum.streams.supervisor.restart_loop import explain_expected_error, restart_on_failure
 from quorum.streams.workers.executor.live_executor import await_venue, outage_during, require_safe
 from quorum.streams.workers.feeds import book_feeds
 from quorum.testkit.venue.server import ExchangeApi, HttpResponse, serve
@@ -88,7 +88,7 @@ def test_a_long_outage_fails_only_readiness(error: Exception, is_healthy: bool) 
     pauses: list[float] = []
     health = Health("w", lambda: 1 + sum(pauses))
     stopping = Mock(wait=pauses.append, is_set=lambda: sum(pauses) > 600)
-    restart_on_failure(why_failed, health, "venue", Mock(side_effect=error), stopping)
+    restart_on_failure(explain_expected_error, health, "venue", Mock(side_effect=error), stopping)
     assert (health.healthz()[0], health.readyz()[0], pauses[-1]) == (is_healthy, False, 15)
 
 

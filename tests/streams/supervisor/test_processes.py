@@ -20,7 +20,7 @@ from quorum.streams.supervisor import child_processes
 from quorum.streams.supervisor.child_processes import Child, ChildJob
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Threads, explain_expected_error, supervise
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.streams.children import SECRET, work
@@ -67,7 +67,9 @@ def supervised(folder: Path) -> Iterator[Health]:
     health = Health("w")
     job = ChildJob(partial(work, folder), "w", [SECRET], has_metrics=True)
     with Threads() as threads:
-        threads.start("desk", partial(supervise, why_failed, health, "desk", partial(Child, "desk", job, health)))
+        threads.start(
+            "desk", partial(supervise, explain_expected_error, health, "desk", partial(Child, "desk", job, health))
+        )
         wait_for(lambda: health.state()[1] == {"desk/journal": "behind"})
         yield health
 

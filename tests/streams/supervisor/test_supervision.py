@@ -26,10 +26,11 @@ from unittest.mock import Mock
 from quorum.cli import main
 from quorum.schemas.base import base_of
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import supervise, why_failed
+from quorum.streams.supervisor.restart_loop import supervise, explain_expected_error
 
 def part():
-    supervise(why_failed, Health("w"), "archiver", Mock(side_effect=[ValueError(), Mock()]), threading.Event())
+    services = Mock(side_effect=[ValueError(), Mock()])
+    supervise(explain_expected_error, Health("w"), "archiver", services, threading.Event())
 
 def thread():
     helper = threading.Thread(target=base_of, args=(None,), name="helper")

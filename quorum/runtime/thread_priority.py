@@ -15,7 +15,7 @@ BURST_S = 0.1
 
 
 class Priority:
-    """Lets one thread's urgent work, such as a trading decision, pause other threads where they call `give_way`."""
+    """Lets one thread's urgent work, such as a decision, pause the threads that call `yield_to_urgent_threads`."""
 
     def __init__(self) -> None:
         self._free = threading.Event()
@@ -24,14 +24,14 @@ class Priority:
 
     @contextmanager
     def urgent(self) -> Iterator[None]:
-        """Mark a block as urgent, so that other threads pause in `give_way` until it ends."""
+        """Mark a block as urgent, so that other threads pause in `yield_to_urgent_threads` until it ends."""
         self._free.clear()
         try:
             yield
         finally:
             self._free.set()
 
-    def give_way(self) -> None:
+    def yield_to_urgent_threads(self) -> None:
         """Wait for the end of urgent work, if there is any, for up to `MAX_WAIT_S`."""
         if not self._free.is_set() and (began := perf_counter()) >= self._paid_until_s - BURST_S:
             self._free.wait(MAX_WAIT_S)
@@ -40,4 +40,4 @@ class Priority:
 
 _process = Priority()
 urgent = _process.urgent
-give_way = _process.give_way
+yield_to_urgent_threads = _process.yield_to_urgent_threads

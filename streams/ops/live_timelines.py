@@ -111,7 +111,7 @@ class TimelineFollower(ABC):
         """Books whose settings or records this version cannot use, with the reason."""
         self._pending_events: dict[str, list[Event]] = defaultdict(list)
         """By book, the events that were read but are not yet in its timeline."""
-        self._last_skipped_seq: dict[str, int] = {}
+        self._last_seq_before_window: dict[str, int] = {}
         """By book, the last journal record before the window that is read."""
         self._last_journal_seq: dict[str, int] = defaultdict(int)
         """By book, the last journal record that was read."""
@@ -128,7 +128,10 @@ class TimelineFollower(ABC):
 
     @abstractmethod
     def _load(self) -> None:
-        """Apply all records up to now. First set `_last_skipped_seq` and `_last_journal_seq` to the window's start."""
+        """Apply all records up to now.
+
+        First set `_last_seq_before_window` and `_last_journal_seq` to the window's start.
+        """
 
     @abstractmethod
     def _dispatch(self, records: Sequence[Any], /) -> None:
@@ -143,7 +146,9 @@ class TimelineFollower(ABC):
         self._load()
         for book, timeline in list(self.timelines.items()):
             try:
-                if book in self._last_skipped_seq and not timeline.caveats:  # the start of its journal was not read
+                if (
+                    book in self._last_seq_before_window and not timeline.caveats
+                ):  # the start of its journal was not read
                     window_start = moment(timeline.time_at(timeline.first_seq))
                     timeline.caveats.append(_WINDOW_CAVEAT.format(window_start))
                 timeline.state_at(timeline.last_seq)  # builds the checkpoints now, so that the first query is fast
@@ -178,7 +183,7 @@ class TimelineFollower(ABC):
                 del pending_events[:-MAX_MARKET_EVENTS]
                 return
             self.timelines[book] = Timeline(book_of(first_settings.settings), self._new_shelf())
-            self.timelines[book].first_seq = self._last_skipped_seq.get(book, 0) + 1
+            self.timelines[book].first_seq = self._last_seq_before_window.get(book, 0) + 1
 
         # An order's acceptance shows the overview whether the user's own executor is at work.
         timeline = self.timelines[book]
@@ -243,7 +248,7 @@ class TimelineFollower(ABC):
         pending_events = self._pending_events[event.book]
 
         # Large events, such as texts and questions, are kept only for the journal's recent, loaded window.
-        is_bulky_before_window = type(event) in BULKY and event.seq <= self._last_skipped_seq.get(event.book, 0)
+        is_bulky_before_window = type(event) in BULKY and event.seq <= self._last_seq_before_window.get(event.book, 0)
         is_about_process = isinstance(event, JournalProcessed | SoftwareChanged)  # and no decision of the desk
         if not (is_bulky_before_window or is_about_process):
             pending_events.append(event)

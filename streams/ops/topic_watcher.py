@@ -274,10 +274,10 @@ class KafkaFollower(TimelineFollower):
         """Build the timelines from all of the desks' outputs, but from only a recent window of the journals."""
         start_offsets = self._window_start_offsets()
         checkpoints = self._first_checkpoints(start_offsets)
-        self._last_skipped_seq = {
+        self._last_seq_before_window = {
             book: seq for checkpoint in checkpoints.values() for book, seq in checkpoint.seqs.items()
         }
-        self._last_journal_seq.update(self._last_skipped_seq)
+        self._last_journal_seq.update(self._last_seq_before_window)
 
         journal_offsets = {}
         output_offsets = {}
@@ -364,14 +364,14 @@ class KafkaFollower(TimelineFollower):
                 book = event.key if topic == CONTROL else event.book  # a command names its book in the key
                 checkpoint = checkpoints.get(partition_of(book), SequencerCheckpoint())
                 is_before_window = (message.offset() or 0) < _next_offset(checkpoint, topic, number)
-                if book in self._last_skipped_seq and is_before_window:
+                if book in self._last_seq_before_window and is_before_window:
                     inputs_by_book[book].append(event)
                     self._queue_copied_request(event)
 
         # On its own topic, an input has no `seq` yet.
         for book, inputs in inputs_by_book.items():
             self._pending_events[book] += list(
-                _with_inferred_seqs(inputs, self._pending_events[book], self._last_skipped_seq[book])
+                _with_inferred_seqs(inputs, self._pending_events[book], self._last_seq_before_window[book])
             )
 
 

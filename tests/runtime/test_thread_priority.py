@@ -13,10 +13,10 @@ def test_others_wait_only_during_urgent_work_and_keep_their_share(monkeypatch: p
     monkeypatch.setattr(shared._free, "wait", waits.append)
     with pytest.raises(KeyError), shared.urgent():
         raise KeyError
-    shared.give_way()
+    shared.yield_to_urgent_threads()
     assert not waits
     with shared.urgent():
         for _ in range(2_000):
-            shared.give_way()
+            shared.yield_to_urgent_threads()
             worked_s += 0.001
     assert sum(waits) / (worked_s + sum(waits)) == pytest.approx(thread_priority.MAX_SHARE, abs=0.02)

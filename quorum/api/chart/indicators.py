@@ -23,7 +23,7 @@ from quorum.projection.timeframes import Timeframe
 from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.pages.chart import Box, Chart, IndicatorLine, extremes
 from quorum.runtime.environment import VARIABLES
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -152,7 +152,7 @@ class ChartIndicators:
     def _pieces(self, frame: Frame) -> Iterator[Frame]:
         step = LIVE_ROWS if self._is_live else RUN_ROWS
         for lo in range(0, len(frame), step):
-            give_way()
+            yield_to_urgent_threads()
             yield frame.cut(lo, lo + step)
 
     def _add_to(self, chart: Chart) -> None:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.lake.format.chain_elements import File
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 
 MANIFESTS = "manifests"
 ZSTD_LEVEL = 9
@@ -92,7 +92,7 @@ def rows_of(data: bytes, topic: str) -> list[StoredEvent]:
     rows: list[StoredEvent] = []
     file = parquet.ParquetFile(pa.BufferReader(data))
     for batch in file.iter_batches(BATCH_ROWS, columns=["offset", "written_at", "event"], use_threads=False):
-        give_way()
+        yield_to_urgent_threads()
         found = zip(*batch.to_pydict().values(), strict=True)
         rows += (StoredEvent(position, topic, at, event.encode()) for position, at, event in found)
     return rows

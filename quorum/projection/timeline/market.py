@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from quorum.market.frame import BAR, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.projection.candles import Candles, Shares, adjusted, as_bars, merged, prices_of
 from quorum.projection.timeframes import Timeframe
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
@@ -98,7 +98,7 @@ class PriceColumns:
 
     def row_at(self, seq: int) -> int:
         """Return the last row up to a journal position, or -1."""
-        give_way()  # every valuation comes here for each instrument
+        yield_to_urgent_threads()  # every valuation comes here for each instrument
         # `searchsorted` drops the interpreter lock and takes it back at once. In a loop, that starves a desk's thread.
         return bisect_right(self._ints[SEQ].data, seq, 0, self._count) - 1
 
@@ -209,7 +209,7 @@ class PriceHistory(dict[str, PriceColumns]):
         order = frame.instrument.argsort(kind="stable")
         ends = np.bincount(frame.instrument).cumsum()
         for instrument, rows in zip(frame.instruments, np.split(order, ends[:-1]), strict=False):
-            give_way()
+            yield_to_urgent_threads()
             if len(rows):
                 if instrument not in self:
                     self[instrument] = PriceColumns(instrument)

@@ -24,7 +24,7 @@ from quorum.projection.state import BookState
 from quorum.projection.timeline.market import PriceHistory
 from quorum.projection.timeline.valuation import Valuation, decoded_book
 from quorum.runs.log import DERIVED_TOPICS
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
@@ -208,7 +208,7 @@ class Timeline:
 
     def get(self, id: str, topics: Iterable[str] = _BY_TRUST) -> Event | None:
         """Return the event with an id, from the first of the topics that has one."""
-        give_way()
+        yield_to_urgent_threads()
         for topic in topics:
             if found := self._by_id[topic].get(id) or (self._shelf and self._shelf.get(id, topic)):
                 return found
@@ -246,7 +246,7 @@ class Timeline:
         """Return the last `count` events of these types up to a journal record."""
         found: list[E] = []
         for kind in types:
-            give_way()
+            yield_to_urgent_threads()
             end = bisect_right(self._by_type[kind], seq, key=seq_of)
             newest = self._by_type[kind][max(0, end - count) : end]
             found += self._shelved(newest[0].seq if end >= count > 0 else 0, seq, kind, -count) + newest
@@ -351,7 +351,7 @@ class Timeline:
         done, checkpoint = self._checkpoints[max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)]
         projection = checkpoint.projection()
         for event in self.between(done + 1, seq, Event):
-            give_way()
+            yield_to_urgent_threads()
             if not self.is_refused(event):
                 projection.apply(event)
         return projection
@@ -373,7 +373,7 @@ class Timeline:
         valuation = self._project(done)
         values = []
         for seq in seqs:
-            give_way()
+            yield_to_urgent_threads()
             for event in self.between(done + 1, seq, Event):
                 if not self.is_refused(event):
                     valuation.apply(event)
@@ -419,7 +419,7 @@ class Timeline:
         done = head[0]
         valuation = head[1].copy()
         for event in self.between(done + 1, seq, Event):
-            give_way()
+            yield_to_urgent_threads()
             if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
                 valuation.track_peak(done)
                 self._checkpoints.append((done, valuation.copy()))

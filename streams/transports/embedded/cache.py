@@ -17,7 +17,7 @@ from typing import Any
 from quorum.files.atomic_writes import atomic_write
 from quorum.projection.timeline.spilled_events import Shelf
 from quorum.replay.code_version import software_of, this_software
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.declared_state import SIGNATURE_BYTES, signature_of
 from quorum.streams.transports.embedded.store import SqliteStore
@@ -97,7 +97,7 @@ class _CompressingWriter:
 
     def write(self, frame: bytes) -> None:
         """Compress one frame of the pickle, after letting the desk's thread run if it has work."""
-        give_way()
+        yield_to_urgent_threads()
         self._data += self._compressor.compress(frame)
 
     def finish(self) -> bytes:

@@ -12,7 +12,7 @@ from quorum.files.user_folders import books_folder, log_folders
 from quorum.lake.format.embedded import StoredEvent
 from quorum.projection.timeline.spilled_events import Shelf
 from quorum.runs.log import DERIVED_TOPICS
-from quorum.runtime.thread_priority import give_way
+from quorum.runtime.thread_priority import yield_to_urgent_threads
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import LogError
@@ -72,8 +72,9 @@ class EmbeddedLog(EventLog):
     def __init__(self, folder: Path) -> None:
         self.store = SqliteStore(folder)
         self.book = folder.name
-        self.where = self.address = str(folder)
-        self._timeline_cache_guard = threading.Semaphore()
+        self.where = self.address = str(folder)  # the folder is both shown in messages and the value of `--log`
+        self._web_ui_cache_guard = threading.Semaphore()
+        """Lets only one reader at a time use the files that cache the book's history for the web UI."""
         self.inbox: InputQueue | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
 
@@ -171,9 +172,9 @@ class EmbeddedLog(EventLog):
 
     def follower(self, history_s: float) -> EmbeddedFollower:
         # Only the process that runs the book may use the cache's files, and only for one timeline at a time.
-        may_use_cache = self.store.is_owned and self._timeline_cache_guard.acquire(blocking=False)
+        may_use_cache = self.store.is_owned and self._web_ui_cache_guard.acquire(blocking=False)
         if may_use_cache:
-            return SavedFollower(self.store, history_s, self._timeline_cache_guard.release)
+            return SavedFollower(self.store, history_s, self._web_ui_cache_guard.release)
         return EmbeddedFollower(self.store, history_s)
 
     def verdicts(self, book: str) -> Iterator[Event]:
@@ -293,13 +294,15 @@ class EmbeddedWatcher(Watcher):
         # could seem to be behind.
         last_journal_row = self._store.last(JOURNAL)
         for row in chain.from_iterable(self._cursor.catch_up()):
-            give_way()
+            yield_to_urgent_threads()
             self.overview.apply(self._store.event(row))
         if last_journal_row:
             head = read_head(last_journal_row.value)
             self.overview.record_journal_ends({head.book: head.seq}, last_journal_row.written_at)
             view = self.overview.books[head.book]
-            view.is_down, view.continues_with = _downtime(self._store)
+            is_down, restart_command = _downtime(self._store)
+            view.is_down = is_down
+            view.continues_with = restart_command
 
 
 def _downtime(store: SqliteStore) -> tuple[bool, str]:
@@ -318,24 +321,27 @@ class EmbeddedFollower(TimelineFollower):
         self._cursor = Cursor(store, {}, DERIVED_TOPICS)
         self.is_behind = False
         """Whether the last read has left rows for the next."""
-        self._downtime = False, ""
+        self._is_down = False
+        """Whether no process ran the book at the last read."""
+        self._restart_command = ""
+        """The shell command that starts the book again, if it is down."""
 
     def close(self) -> None:
         self._cursor.close()
 
     def poll(self) -> list[StoredEvent]:
         """Wait briefly for new rows, and return them. A new decision ends the wait early; a price does not."""
-        self._store.watch(self._cursor, is_watching=True)
+        self._store.watch(self._cursor, is_watching=True)  # commits now wake the cursor, until `close`
         if not self.is_behind:
             time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
             self._cursor.wake.wait(PRICE_POLL_S)
-        give_way()
+        yield_to_urgent_threads()
         self._cursor.wake.clear()
         return self.read()
 
     def read(self) -> list[StoredEvent]:
         """Return the log's next rows without waiting. Any thread may call this. Raises LogError."""
-        self._downtime = _downtime(self._store)
+        self._is_down, self._restart_command = _downtime(self._store)
         rows = self._cursor.read()
         self.is_behind = len(rows) == PAGE_ROWS
         return rows
@@ -343,10 +349,11 @@ class EmbeddedFollower(TimelineFollower):
     def apply(self, records: Sequence[StoredEvent]) -> None:
         super().apply(records)
         for view in self.overview.books.values():
-            view.is_down, view.continues_with = self._downtime
+            view.is_down = self._is_down
+            view.continues_with = self._restart_command
 
     def catch_up(self) -> None:
-        self._downtime = _downtime(self._store)
+        self._is_down, self._restart_command = _downtime(self._store)
         super().catch_up()
 
     def _load(self) -> None:
@@ -375,7 +382,7 @@ class EmbeddedFollower(TimelineFollower):
         store = self._store
         last_skipped = read_head(store.page({JOURNAL: position - 1})[0].value)
         book = last_skipped.book
-        self._last_skipped_seq[book] = last_skipped.seq
+        self._last_seq_before_window[book] = last_skipped.seq
         self._last_journal_seq[book] = last_skipped.seq
 
         for stream in (CONTROL, FILLS):
@@ -402,30 +409,31 @@ class EmbeddedFollower(TimelineFollower):
     def _move_old_decisions_to_disk(self) -> None:
         """Move the decisions read so far to the timeline's file, because a year's would not fit into memory."""
         for book, events in list(self._pending_events.items()):
-            # More decisions on the newest processed record may be on the next page, so its events stay pending.
+            # More decisions on the newest processed record may be on the next page, so its events stay pending:
+            # they are taken out while the others are added to the timeline, and then put back.
             last_complete_seq = self._last_processed_seq[book] - 1
             self._pending_events[book] = [event for event in events if event.seq <= last_complete_seq]
             self._add_pending_events_to_timeline()
             self._pending_events[book] += (event for event in events if event.seq > last_complete_seq)
 
-            # `forget_before` moves the events to disk, and also moves the timeline's start. That must remain the first
-            # journal record that will be loaded.
+            # `forget_before` frees memory by moving the events to disk. It also moves the timeline's start, which must
+            # remain the first record of the recent window of the journal that will be loaded.
             if timeline := self.timelines.get(book):
                 timeline.forget_before(last_complete_seq)
-                timeline.first_seq = self._last_skipped_seq[book] + 1
+                timeline.first_seq = self._last_seq_before_window[book] + 1
 
     def _dispatch(self, rows: Sequence[StoredEvent]) -> None:
         """Decode rows, and pass the journal records to one handler and the events of other topics to another."""
         records = []
         written_at = 0
         for row in rows:
-            give_way()
+            yield_to_urgent_threads()
             if row.topic == JOURNAL:
                 records.append(self._store.event(row))
                 written_at = row.written_at
             else:
                 self._on_output(self._store.event(row))
-        if records:
+        if records:  # all are of one book, because a SQLite log has no other
             self._on_journal_records(records)
             self.overview.record_journal_ends({records[-1].book: records[-1].seq}, written_at)
 
@@ -449,7 +457,7 @@ class SavedFollower(EmbeddedFollower):
         super().__init__(store, history_s)
         self._cache = Cache(store, "timeline")
         self._on_close = on_close
-        self._save_at = NEVER
+        self._next_save_at = NEVER
 
     def close(self) -> None:
         super().close()
@@ -458,17 +466,20 @@ class SavedFollower(EmbeddedFollower):
     def apply(self, records: Sequence[StoredEvent]) -> None:
         """Apply new rows to the timeline, and cache it every `SAVE_EVERY_NS`."""
         super().apply(records)
-        if records and records[-1].written_at >= self._save_at and not self.unreadable:
-            self._save_at = records[-1].written_at + SAVE_EVERY_NS
+
+        # Why a book's records could not be used is not cached, so a restart must come upon those records again.
+        has_unusable_records = bool(self.unreadable)
+        if records and records[-1].written_at >= self._next_save_at and not has_unusable_records:
+            self._next_save_at = records[-1].written_at + SAVE_EVERY_NS
             state = {name: getattr(self, name) for name in self._CACHED_ATTRIBUTES}
             self._cache.save((self._history_ns, self._cursor.after, state))
 
     def _load(self) -> None:
         """Continue from the cached timeline if its length of history is the same, or else build it from the log."""
-        cached_history_ns, positions, attributes = self._cache.load() or (None, {}, {})
+        cached_history_ns, last_read_rows, attributes = self._cache.load() or (None, {}, {})
         if cached_history_ns == self._history_ns:
             vars(self).update(attributes)
-            self._cursor.after = positions
+            self._cursor.after = last_read_rows
             for rows in self._cursor.catch_up():
                 self.apply(rows)
         else:
@@ -477,7 +488,7 @@ class SavedFollower(EmbeddedFollower):
             self._cache.delete()
             self.orders[self._store.folder.name] = OrderTopic(Shelf(self._store.folder / CACHE / "orders.sqlite"))
             super()._load()
-        self._save_at = 0  # the timeline is complete now, so it is cached with the next new row
+        self._next_save_at = 0  # long past: the timeline is complete now, so it is cached with the next new row
 
     def _new_shelf(self) -> Shelf:
         """Return the file for a new timeline's old decisions. It lies beside the cache, so it survives a restart."""

@@ -29,7 +29,7 @@ LINGER_MS = 1
 Header = tuple[str, str | bytes | None]
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""
-_SHARED_TOPICS = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
+_TOPICS_WITH_LESS_TRUSTED_WRITERS = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
 """Topics that a less trusted role writes too, and that are therefore written without a producer id.
 
 Whoever may write to a partition can fence any producer id there, by sending a batch under that id with a higher epoch.
@@ -60,7 +60,7 @@ def _partition_for(event: Event, topic: str) -> int:
 class KafkaPublisher:
     """Publishes events to their Kafka topics, in order and without duplicates during its lifetime.
 
-    Alerts and dead letters (`_SHARED_TOPICS`) may be duplicated, because they are written without idempotence.
+    Alerts and dead letters may be duplicated, because they are written without idempotence.
     """
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
@@ -68,7 +68,7 @@ class KafkaPublisher:
         self._kafka = kafka
         self._clock = clock
         self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
-        """The idempotent producer, and a second one without a producer id once a `_SHARED_TOPICS` topic needs it."""
+        """The idempotent producer, and a second one without a producer id once an alert or dead letter needs it."""
         self._failure: object = None
         self._undelivered: Message | None = None
         self._last_topic = ""
@@ -103,8 +103,11 @@ class KafkaPublisher:
         self.confirm()
 
     def _producer_for(self, topic: str) -> Producer:
-        """Return the producer that writes a topic, and create the one for `_SHARED_TOPICS` at its first use."""
-        if topic not in _SHARED_TOPICS:
+        """Return the producer that writes a topic. The second one, without idempotence, is created at its first use.
+
+        Idempotence needs a producer id, which any other writer of the topic could fence, and so stop this producer.
+        """
+        if topic not in _TOPICS_WITH_LESS_TRUSTED_WRITERS:
             return self._producers[0]
         if len(self._producers) == 1:
             # Without idempotence, only one request at a time keeps the events in order.

@@ -133,7 +133,8 @@ class ChatListener(WorkerService):
                 yield ChatReply("Nothing was done. /help lists the commands.")
             return
 
-        if refusal := self._record_or_refuse(request, verb):
+        # A repeated, forwarded or stale request must not run.
+        if refusal := self._log_arrival_and_find_refusal(request, verb):
             yield ChatReply(refusal)
             return
 
@@ -145,11 +146,15 @@ class ChatListener(WorkerService):
         except self._errors as error:
             yield ChatReply(str(error))
 
-    def _record_or_refuse(self, request: BotRequest, verb: str) -> str:
-        """Record a request so that it runs only once. Return why it must not run, or an empty string if it may."""
+    def _log_arrival_and_find_refusal(self, request: BotRequest, verb: str) -> str:
+        """Record a request in the log, so that it runs only once. Return why it must not run; empty if it may.
+
+        It is refused if it is not the operator's own fresh message, has arrived before, or cannot be recorded.
+        """
         now = time.time_ns()
         text = f"{self._operators[request.user]} sent {request.text!a}"
-        if not request.is_original:
+        is_forwarded_edited_or_scheduled = not request.is_original
+        if is_forwarded_edited_or_scheduled:
             return NOT_ORIGINAL
 
         try:
@@ -158,7 +163,10 @@ class ChatListener(WorkerService):
                 return REPEATED
         except self._errors as error:
             log.warning("a Telegram message cannot be recorded", extra={"error": str(error)})
-            if request.press or verb != "status":  # /status only reads, so running it twice does no harm
+
+            # The command /status only reads, so running it twice does no harm. A button may change the book.
+            is_button_press = bool(request.press)
+            if is_button_press or verb != "status":
                 return NOT_RECORDED.format(error)
 
         # Telegram keeps messages while the bot is down, and an old command may no longer be wanted.

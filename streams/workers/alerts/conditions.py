@@ -208,7 +208,8 @@ class Incidents:
     def __init__(self, outbox: Outbox, grace_s: int) -> None:
         self._outbox = outbox
         self._grace_ns = grace_s * NS_PER_S
-        self._grace_began_at: dict[str, int] = {}
+        self._unreported_change_at_by_incident: dict[str, int] = {}
+        """When each problem appeared or vanished, for as long as that change waits for the grace period to end."""
 
     def update(self, problems: Iterable[OpenProblem], now: int) -> None:
         """Open an incident for each new problem, and resolve those whose problem is gone, after the grace period.
@@ -221,7 +222,8 @@ class Incidents:
             name: notice for name, notice in self._outbox.open_incidents().items() if "/breaker/" not in name
         }
 
-        # An incident that was reported for several books stays open while any of them still has the problem.
+        # A problem of several books is sent as one notice, whose id the other books' incidents have as their `cause`.
+        # That notice stays open while any of them still has the problem.
         needed_notice_ids = {open_incidents[name].cause for name in problem_by_incident if name in open_incidents}
         appeared = problem_by_incident.keys() - open_incidents.keys()
         vanished = {
@@ -231,8 +233,10 @@ class Incidents:
         }
 
         # A change that is undone within the grace period drops out here, and so is never reported.
-        self._grace_began_at = {name: self._grace_began_at.get(name, now) for name in sorted(appeared | vanished)}
-        for name, began_at in self._grace_began_at.items():
+        self._unreported_change_at_by_incident = {
+            name: self._unreported_change_at_by_incident.get(name, now) for name in sorted(appeared | vanished)
+        }
+        for name, began_at in self._unreported_change_at_by_incident.items():
             if now - began_at < self._grace_ns:
                 continue
             if name in problem_by_incident:
@@ -243,8 +247,10 @@ class Incidents:
                 self._outbox.resolve(name, began_at)
 
         # Only the changes that still wait are kept. The others have just been reported.
-        self._grace_began_at = {
-            name: began_at for name, began_at in self._grace_began_at.items() if now - began_at < self._grace_ns
+        self._unreported_change_at_by_incident = {
+            name: began_at
+            for name, began_at in self._unreported_change_at_by_incident.items()
+            if now - began_at < self._grace_ns
         }
 
     def _open_with_duplicates(self, name: str, problem_by_incident: Mapping[str, OpenProblem], now: int) -> list[str]:
@@ -263,7 +269,9 @@ class Incidents:
         self._outbox.add(notice, now)
         for duplicate in duplicates:
             self._outbox.add(replace(duplicate, cause=notice.id), now, is_silent=True)
-            self._grace_began_at[duplicate.incident] = notice.occurred_at  # its grace period is over too
+            self._unreported_change_at_by_incident[duplicate.incident] = (
+                notice.occurred_at
+            )  # its grace period is over too
         return [name, *(duplicate.incident for duplicate in duplicates)]
 
     def _duplicates_of(
@@ -274,9 +282,11 @@ class Incidents:
             return []
 
         channels_for = self._outbox.routes.channels_for
+
+        # A problem that exists and whose change has not been reported yet is new.
         new_notices = (
             self._notice_for(problem_by_incident[name])
-            for name in self._grace_began_at
+            for name in self._unreported_change_at_by_incident
             if name in problem_by_incident and name != notice.incident
         )
         return [
@@ -288,7 +298,7 @@ class Incidents:
     def _notice_for(self, problem: OpenProblem) -> NoticeQueued:
         """Build the notice that opens a problem's incident, dated when the problem first appeared."""
         name, kind, severity, text, book = problem
-        began_at = self._grace_began_at[name]
+        began_at = self._unreported_change_at_by_incident[name]
         return notice_of(f"{name}/{began_at}", kind, severity, text, at=began_at, book=book, incident=name)
 
 

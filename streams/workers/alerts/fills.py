@@ -78,7 +78,8 @@ def _merge_adjustments(changes: Sequence[PositionChanged]) -> list[PositionChang
         is_adjustment = bool(change.reason)
         if is_adjustment and merged and merged[-1].order == change.order:
             realised_pnl = merged[-1].realised_pnl + change.realised_pnl
-            merged[-1] = replace(merged[-1], quantity=change.quantity, realised_pnl=realised_pnl)
+            position_after_both = change.quantity  # the event has the resulting position, not the difference
+            merged[-1] = replace(merged[-1], quantity=position_after_both, realised_pnl=realised_pnl)
         else:
             merged.append(change)
     return merged

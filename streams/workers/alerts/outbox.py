@@ -99,7 +99,7 @@ class Outbox:
         """
         if self.has(notice):
             return False
-        self._write([notice])
+        self._store_and_apply([notice])
         with self._lock:
             self._remember(notice)
         return True
@@ -129,28 +129,27 @@ class Outbox:
         """
         events: list[Event] = [*self._uncommitted]
         if offsets and offsets != self.offsets:
-            fields = {"key": "offsets", "offsets": dict(offsets)}
-            events.append(derived_event(AlertsScanned, "", "scanned", now, book="", at=now, **fields))
+            events.append(_scanned_offsets_event(offsets, now))
         if events:
-            self._write(events)
+            self._store_and_apply(events)  # this also updates `self.offsets`
         self._uncommitted.clear()
 
         if now - self._swept_at >= SWEEP_NS:
             self._delete_old_notices(now)
 
     def _delete_old_notices(self, now: int) -> None:
-        """Delete old notices with their deliveries, unless a channel lacks them or their incident is open."""
+        """Delete old notices with their deliveries, unless they are still to be sent or their incident is open."""
         with self._lock:
             needed_ids = {id for pending in self._pending_by_channel.values() for id in pending}
             notices = list(self._notices.values())
         needed_ids.update(notice.id for notice in self.open_incidents().values())
 
-        keys: list[str] = []
+        keys_to_delete: list[str] = []
         for notice in notices:
             if now - notice.observed_at > KEEP_NS and notice.id not in needed_ids:
-                keys += _keys_of(notice)
-        if keys:
-            self._write(keys)
+                keys_to_delete += _keys_of(notice)
+        if keys_to_delete:
+            self._store_and_apply(keys_to_delete)  # a bare key is stored as a tombstone, which deletes its record
         self._swept_at = now
 
     def pending(self, channel: str) -> list[NoticeQueued]:
@@ -177,7 +176,7 @@ class Outbox:
         """Record the state of a delivery. Raises if another worker has taken over, so call it before sending."""
         key = f"{notice.id}/{channel}"
         fields = {"key": key, "cause": notice.id, "channel": channel, "state": state}
-        self._write([derived_event(DeliveryChanged, key, state, now, book=notice.book, at=now, **fields)])
+        self._store_and_apply([derived_event(DeliveryChanged, key, state, now, book=notice.book, at=now, **fields)])
 
     def _stage(self, notice: NoticeQueued) -> None:
         """Add a notice to the next commit. Its repeats are recognized at once, but it is not delivered before."""
@@ -190,7 +189,7 @@ class Outbox:
         if notice.incident:
             self._latest_by_incident[notice.incident] = notice
 
-    def _write(self, changes: Sequence[Change]) -> None:
+    def _store_and_apply(self, changes: Sequence[Change]) -> None:
         """Store changes in the log, and only then apply them in memory. Raises if another worker has taken over."""
         with self._write_lock:
             self._record(changes)
@@ -220,6 +219,12 @@ class Outbox:
                 del self._latest_by_incident[notice.incident]
             for channel in notice.channels:  # compaction may have removed the record of its delivery
                 self._pending_by_channel[channel].pop(key, None)
+
+
+def _scanned_offsets_event(offsets: dict[str, int], now: int) -> AlertsScanned:
+    """Build the event that saves how far the topics have been scanned. It belongs to no book."""
+    fields = {"key": "offsets", "offsets": dict(offsets)}
+    return derived_event(AlertsScanned, "", "scanned", now, book="", at=now, **fields)
 
 
 def _keys_of(notice: NoticeQueued) -> list[str]:

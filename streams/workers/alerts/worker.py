@@ -200,7 +200,7 @@ class Alerter(Alerting):
         severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"  # trading needs no archiver
         name = role
         advice = "start one"
-        if role == "executor":
+        if role == "executor":  # only paper executors join this consumer group; those of real accounts send heartbeats
             name = "paper executor"
             advice = why_unreachable(self._kafka, [ORDERS]) or advice  # without its topic, a new one would not help
         return OpenProblem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
@@ -208,7 +208,7 @@ class Alerter(Alerting):
     def _lake_lag_problems(self, cluster: Cluster, assigned: Sequence[PartitionId]) -> list[OpenProblem]:
         """Return a problem if the archivers are late with their `assigned` partitions, as measured every `LAKE_S`."""
         if time.monotonic() >= self._next_lake_check_s:
-            self._lake_problems = self._lake.problems(archiver_progress(self._kafka, cluster, assigned), time.time_ns())
+            self._lake_problems = self._lake.update(archiver_progress(self._kafka, cluster, assigned), time.time_ns())
             self._next_lake_check_s = time.monotonic() + LAKE_S
         return self._lake_problems
 
@@ -251,30 +251,30 @@ class LakeLag:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
         self._limit_min = limit_min
         self._is_late = is_late
-        self._target_offsets: dict[PartitionId, int] = {}
-        self._targets_set_at = 0
+        self._awaited_end_offsets: dict[PartitionId, int] = {}
+        self._awaited_since = 0
 
-    def problems(self, progress: Mapping[PartitionId, tuple[int, int]], now: int) -> list[OpenProblem]:
-        """Return one problem if archiving is overdue, or an empty list.
+    def update(self, progress: Mapping[PartitionId, tuple[int, int]], now: int) -> list[OpenProblem]:
+        """Record the archivers' progress, and return one problem if they are late, or an empty list. Call it regularly.
 
         `progress` maps each partition to its archived offset and its end offset.
         """
-        # The targets are the end offsets of an earlier call. The lag is the time taken to archive up to them.
+        # The awaited offsets are the ends seen by an earlier call. The lag is the time taken to archive up to them.
         behind = [
             partition
             for partition, (archived, end) in progress.items()
-            if archived < min(end, self._target_offsets.get(partition, 0))
+            if archived < min(end, self._awaited_end_offsets.get(partition, 0))
         ]
-        is_overdue = now - self._targets_set_at > self._limit_min * NS_PER_MIN
+        is_overdue = now - self._awaited_since > self._limit_min * NS_PER_MIN
         if behind:
             if is_overdue:
                 self._is_late = True
         elif progress:  # it is empty while an archiver restarts
-            # Only targets that were reached in time end the problem.
-            if self._target_offsets and not is_overdue:
+            # Only offsets that were reached in time end the problem.
+            if self._awaited_end_offsets and not is_overdue:
                 self._is_late = False
-            self._target_offsets = {partition: end for partition, (_, end) in progress.items()}
-            self._targets_set_at = now
+            self._awaited_end_offsets = {partition: end for partition, (_, end) in progress.items()}
+            self._awaited_since = now
 
         if not self._is_late:
             return []

@@ -244,6 +244,8 @@ def _execution_settings(book: Book, venue_name: str) -> object:
 
     # `closing` only tells the desk to wind a position down, so it may differ.
     instruments = {instrument.id: replace(instrument, closing=False) for instrument in instruments_at(book, venue_name)}
+
+    # `contracts` says which contract of Interactive Brokers each instrument stands for.
     account_identity = (account.name, account.testnet, account.contracts) if account else None
     return account_identity, book.currency, instruments
 

@@ -436,7 +436,7 @@ def late_minutes(archived: Callable[[int], int | None], *, is_late: bool = False
     """Return the minutes with a problem. A partition grows by an offset a minute; None means that no archiver runs."""
     lag = LakeLag(15, is_late=is_late)
     progress = ({} if (at := archived(n)) is None else {("ticks", 0): (at, n)} for n in range(1, 101))
-    return [n for n, each in enumerate(progress, 1) if lag.problems(each, T0 + n * NS_PER_MIN)]
+    return [n for n, each in enumerate(progress, 1) if lag.update(each, T0 + n * NS_PER_MIN)]
 
 
 def test_an_archiver_is_reported_while_it_is_stuck_or_far_behind() -> None:

@@ -62,12 +62,12 @@ class StrategyRunner:
         name: str,
         book: Book | None = None,
         load: Load | None = None,
-        objection: Callable[[Book], str] = lambda _: "",
+        reason_not_to_load: Callable[[Book], str] = lambda _: "",
     ) -> None:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings.
 
-        By default, only the files of `book` and trusted ones are loaded. `objection` is called before the code of any
-        settings runs, and returns why it must not.
+        By default, only the files of `book` and trusted ones are loaded. `reason_not_to_load` is called before the code
+        of any settings runs, and returns why it must not.
         """
         self.running = RunningBook(name, book)
         self.seq = 0
@@ -76,7 +76,7 @@ class StrategyRunner:
         self._earlier: CodeHost | None = None
         """The host before, until new code has loaded and taken over from it."""
         self._load = load or live(book.code if book else ())
-        self._objection = objection
+        self._reason_not_to_load = reason_not_to_load
         self._state = _State()
         self._closed: Closed = []
         """The bars that have closed, and that the strategy has yet to see."""
@@ -245,7 +245,7 @@ class StrategyRunner:
         self.host = None
 
         try:
-            problem = self._objection(desk.book)
+            problem = self._reason_not_to_load(desk.book)
             if not problem:
                 self.host = before.continued(desk) if before else CodeHost(desk, self._load)
                 self._earlier = None

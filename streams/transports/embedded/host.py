@@ -289,7 +289,7 @@ class EmbeddedRunner(WorkerService):
             read_head_with_checksum, store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)
         ):
             self._numbering.seqs[heads[-1].book] = heads[-1].seq
-            recent_inputs += map(self._numbering.recall, heads)
+            recent_inputs += map(self._numbering.restore_time_and_identify, heads)
         self._intake.remember(dict(recent_inputs))
 
         self._clock = JournalClock(self._steady_clock, self._numbering.last_times.get(self._book_name, 0))

@@ -49,7 +49,7 @@ class _SqliteStrategyLog:
                 for answer in answers:
                     inbox.put(TARGETS, encode(answer), self._clock())
 
-    def copy(self, answers: Sequence[Event]) -> None:
+    def publish_journaled_answers(self, answers: Sequence[Event]) -> None:
         """Do nothing, because an embedded log stores a strategy's answers only in the journal."""
 
     def save(self, saved: StateSaved, position: int) -> None:

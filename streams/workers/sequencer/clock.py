@@ -72,7 +72,11 @@ class SteadyClock:
             self._lock.release()
 
     def _advance(self) -> None:
-        """Add the uptime that has passed since the last call, and then correct the time towards the wall clock."""
+        """Add the uptime that has passed since the last call, and then correct the time towards the wall clock.
+
+        Time must never go back, so after the wall clock was set back, `_handle_jump` slows `_now` down until the two
+        agree. `_now_without_slowdown` leaves that out, and is thus never behind `_now`.
+        """
         uptime_ns = self._uptime_clock()
         elapsed_ns = uptime_ns - self._uptime_ns
         self._uptime_ns = uptime_ns

@@ -33,7 +33,7 @@ class CommandWatch:
         """The next offset of each partition of `control` that has been read to its end."""
 
     @contextmanager
-    def used_by(self, journal_partition: int) -> Iterator[None]:
+    def keep_connected_for(self, journal_partition: int) -> Iterator[None]:
         """Keep the connection to `control` open during the block. The last sequencer to leave closes it."""
         self._waiting_partitions.add(journal_partition)
         try:

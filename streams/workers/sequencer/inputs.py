@@ -57,8 +57,8 @@ class _Source(msgspec.Struct):
     """The next offset that is expected from Kafka."""
     backlog_end: int
     """The offset at which the backlog ends."""
-    return_offset: int
-    """The next offset to return to the caller. The records from here to `fetch_offset` are in the buffer."""
+    next_offset_to_hand_out: int
+    """The next offset to hand out to the caller. The records from here to `fetch_offset` are in the buffer."""
     merge_time: int = 0
     """The time of the newest record so far. It never goes back, so the partition keeps its order in a merge."""
     after_last_record: int = 0
@@ -139,7 +139,7 @@ class InputPartitions:
                 topic,
                 fetch_offset=offset,
                 backlog_end=end_offset,
-                return_offset=offset,
+                next_offset_to_hand_out=offset,
             )
 
         settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
@@ -155,11 +155,11 @@ class InputPartitions:
     @property
     def next_offsets(self) -> Offsets:
         """The next offset to return from each of `partitions`."""
-        return tuple([source.return_offset for source in self._sources.values()])
+        return tuple([source.next_offset_to_hand_out for source in self._sources.values()])
 
     @property
     def checkpoint(self) -> Offsets:
-        """The offsets to save: like `next_offsets`, but in topics of fills just after the last record.
+        """The offsets to save: each partition's next offset to hand out, but for fills the one after the last record.
 
         The transaction markers that follow that record are left out, because a topic restored from the lake lacks them.
         Until a partition of fills has delivered a record, its offset here is 0, so the caller must keep any higher one.
@@ -167,9 +167,9 @@ class InputPartitions:
         offsets = []
         for source in self._sources.values():
             if source.topic in FILL_TOPICS:
-                offsets.append(min(source.return_offset, source.after_last_record))
+                offsets.append(min(source.next_offset_to_hand_out, source.after_last_record))
             else:
-                offsets.append(source.return_offset)
+                offsets.append(source.next_offset_to_hand_out)
         return tuple(offsets)
 
     @property
@@ -226,7 +226,7 @@ class InputPartitions:
         # Once a partition has nothing buffered, its offset also passes what was skipped, such as transaction markers.
         for source in self._sources.values():
             if source.buffered_bytes == 0:
-                source.return_offset = source.fetch_offset
+                source.next_offset_to_hand_out = source.fetch_offset
         self._pause_and_resume()
         return records
 
@@ -238,13 +238,13 @@ class InputPartitions:
         return bisect_right(self._buffer, complete_until, key=_merge_time_of)
 
     def _pop_oldest(self, count: int) -> list[tuple[RawRecord, InputHead]]:
-        """Remove the oldest `count` records from the buffer, and return them."""
+        """Remove the oldest `count` records from the buffer, and return each with its decoded first fields."""
         popped = self._buffer[:count]
         self._buffer = self._buffer[count:]
 
         if self._buffer:
             for _, record, _, source in popped:
-                source.return_offset = record.offset + 1
+                source.next_offset_to_hand_out = record.offset + 1
                 source.buffered_bytes -= size_of(record.value)
         else:  # the usual case needs no work for each record: `poll` moves the offsets of empty partitions
             for source in self._sources.values():
@@ -257,7 +257,8 @@ class InputPartitions:
         messages = self._consume(wait_s)
         self._was_fetch_full = len(messages) >= MAX_RECORDS
 
-        awaited_offset_sum = sum(source.fetch_offset for source in self._awaited_sources)
+        # Offsets only grow, so comparing their sum before and after shows whether any awaited partition has moved.
+        offset_sum_before_fetch = sum(source.fetch_offset for source in self._awaited_sources)
         self._add_to_buffer(messages)
         if time.monotonic() - self._topics_checked_s > CHECK_EVERY_S:
             self._raise_if_truncated()
@@ -268,7 +269,7 @@ class InputPartitions:
             self.extend_backlog(self.current_ends())
             self._next_backlog_search_s = time.monotonic() + CHECK_EVERY_S
 
-        self._update_awaited_sources(awaited_offset_sum)
+        self._update_awaited_sources(offset_sum_before_fetch)
 
     def _consume(self, wait_s: float) -> list[Any]:
         """Return the Kafka messages that have arrived. If there are none, wait up to `wait_s` for the first."""

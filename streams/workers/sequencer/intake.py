@@ -151,7 +151,7 @@ class Intake:
         self._newest_ticks: dict[type[Event], dict[str, int]] = {TradeTicked: {}, QuoteTicked: {}} if is_live else {}
         """When the newest accepted tick occurred, by type and instrument."""
         self._answer_buckets: dict[tuple[str, str], tuple[int, float]] = {}
-        """A leaky bucket for each topic and book: when the last answer was written, and the bucket's level then."""
+        """A leaky bucket for each topic and book: when the last answer was written, and how full it was then."""
         self.set_books(books)
 
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
@@ -336,23 +336,24 @@ class Intake:
             raise _refusal(answer, "id", f"must not begin with {HOST_PREFIX}")
 
         # A flood would delay the partition's other books. Each answer adds one to a bucket, which drains steadily.
-        previous_at, level = self._answer_buckets.get((topic, book), (written_at, 0.0))
+        previous_at, answers_in_bucket = self._answer_buckets.get((topic, book), (written_at, 0.0))
         elapsed_ns = abs(written_at - previous_at)  # records can be out of order
-        level = max(level - TARGETS_PER_S * elapsed_ns / NS_PER_S, 0.0)
-        if self._is_live and level >= TARGETS_AT_ONCE:
+        answers_in_bucket = max(answers_in_bucket - TARGETS_PER_S * elapsed_ns / NS_PER_S, 0.0)
+        if self._is_live and answers_in_bucket >= TARGETS_AT_ONCE:
             raise _refusal(answer, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
-        self._answer_buckets[topic, book] = written_at, level + 1
+        self._answer_buckets[topic, book] = written_at, answers_in_bucket + 1
 
     def _allow_one_more_answer(self, books: Iterable[str]) -> None:
         """Let these books' strategies give one answer beyond their rate limit, after a bar.
 
-        A strategy must answer every bar, however many instruments its book has.
+        A strategy must answer every bar, however many instruments its book has. The limit is a leaky bucket that each
+        answer fills by one, so draining it by one makes room for another.
         """
         for book in books:
             bucket = self._answer_buckets.get((TARGETS, book))
             if bucket:
-                previous_at, level = bucket
-                self._answer_buckets[TARGETS, book] = previous_at, level - 1
+                previous_at, answers_in_bucket = bucket
+                self._answer_buckets[TARGETS, book] = previous_at, answers_in_bucket - 1
 
     def _duplicate_error(self, identity: str, event: Event) -> RefusedError:
         """Build the refusal of an event whose id was accepted before. It says whether the content was the same."""

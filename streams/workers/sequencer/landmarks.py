@@ -21,9 +21,9 @@ def uses_executor(book: Book) -> bool:
 
 
 def is_from_executor(event: Event, book: Book | None) -> bool:
-    """Return whether an event is a record on `fills` for an account that Quorum's own executor trades.
+    """Return whether an event is a record on `fills` for an account that Quorum's executor trades.
 
-    It is False for paper trading, for accounts with a user's executor, and if `book` is None.
+    It is False for paper trading, for accounts with the user's own executor (`kind: own`), and if `book` is None.
     """
     if TOPIC_OF[type(event)] != FILLS or book is None or not uses_executor(book):
         return False
@@ -49,9 +49,10 @@ def with_newest_pinned(landmarks: Landmarks) -> Landmarks:
 
     Landmarks are the ids of records that `fills` must still have; a missing one shows that records were lost.
     """
-    # `with_newest` replaces only the last landmark, so a copy of it is appended for that.
-    distinct = dict.fromkeys(landmarks)
-    return *distinct, *landmarks[-1:]
+    # Each new record overwrites the last id of the tuple, and all ids before that stay. So the newest id is given
+    # twice: once to stay, and once to be overwritten.
+    permanent_ids = dict.fromkeys(landmarks)
+    return *permanent_ids, *landmarks[-1:]
 
 
 _AFTER_LOSS = {

@@ -7,7 +7,7 @@ by itself, such as a slow operator's command, is no backlog.
 
 import msgspec
 
-from quorum.display.formats import moment, span
+from quorum.display import formats
 from quorum.schemas.base import Event, derived_event, market_id
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -37,7 +37,7 @@ class JournalNumbering:
         self._command_seqs: dict[str, int] = {}
         """The `seq` of each book's last command, until its next input."""
 
-    def recall(self, head: RecordHead) -> tuple[str, int]:
+    def restore_time_and_identify(self, head: RecordHead) -> tuple[str, int]:
         """Advance a book's time to a record that is already in the journal.
 
         Return the record's identity and checksum, with which `Intake` recognizes a repeat of it.
@@ -130,8 +130,10 @@ def crash_alert(book: str, ended_at: int, now: int) -> AlertRaised:
 
     `ended_at` is the time of its last record. The id depends only on that, so each crash is reported once.
     """
+    downtime_text = formats.span(max(now - ended_at, 0))
+    end_time_text = formats.moment(ended_at)
     text = (
-        f"the book has started again after {span(max(now - ended_at, 0))} away. It had ended without shutting down, at"
-        f" {moment(ended_at)} UTC; look for the cause in the log of its process"
+        f"the book has started again after {downtime_text} away. It had ended without shutting down, at"
+        f" {end_time_text} UTC; look for the cause in the log of its process"
     )
     return derived_event(AlertRaised, book, "crash", ended_at, book=book, at=now, severity="warning", text=text)

@@ -8,7 +8,7 @@ TRANSACTION_S = 0.005
 """Minimum time, in seconds, that each transaction reserves on the schedule that a worker's sequencers share."""
 BOOK_S = 0.000_4
 """Extra seconds that a transaction reserves for each book that has new inputs."""
-GATHER_S = 0.01
+MIN_INTERVAL_S = 0.01
 """Minimum time from the start of one transaction to the sequencer's next read, in seconds."""
 MAX_WAIT_S = 0.25
 """Maximum time from the start of one transaction to the sequencer's next read, in seconds."""
@@ -49,10 +49,11 @@ class Pace:
             starts_s = max(self._reserved_until_s, began_s)
             normal_end_s = starts_s + TRANSACTION_S + BOOK_S * book_count
 
-            # Slow transactions suggest a busy machine. Each is then followed by a pause that is nearly as long, which
-            # leaves time to the other roles. One that takes no longer than the shortest gathering gets no such pause.
-            busy_end_s = min(starts_s + 2 * usual_duration_s - GATHER_S, began_s + MAX_BUSY_WAIT_S)
+            # Slow transactions suggest a busy machine. Each then reserves its duration twice: for itself, and for a
+            # pause that leaves time to the other roles. The pause is cut by the minimum interval between transactions,
+            # so that one which fits into that interval gets none.
+            busy_end_s = min(starts_s + 2 * usual_duration_s - MIN_INTERVAL_S, began_s + MAX_BUSY_WAIT_S)
 
             # The longer reservation applies, within the limit on how long inputs may wait.
             self._reserved_until_s = min(max(normal_end_s, busy_end_s), began_s + MAX_WAIT_S)
-            return max(self._reserved_until_s, began_s + GATHER_S)
+            return max(self._reserved_until_s, began_s + MIN_INTERVAL_S)

@@ -158,8 +158,8 @@ class Sequencer(WorkerService):
         """The instruments of this partition's books."""
         self._all_book_names: set[str] = set()
         """The books of all partitions, running or retired."""
-        self._refuses_for_all = False
-        """Whether this sequencer refuses records on behalf of all sequencers."""
+        self._writes_shared_dead_letters = False
+        """Whether this is the one sequencer that reports invalid records on behalf of all sequencers."""
         self._last_deletions: dict[str, _Deletion] = {}
         """By book, the loss of input records that has last halted it."""
 
@@ -177,17 +177,17 @@ class Sequencer(WorkerService):
         Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
         """
         # A book's first record brings its settings. If it has more, the topic `books` should know them by now.
-        self._journal.read_checkpoint()
+        self._journal.load_seqs_and_offsets()
         known_books = self._names_in_registry(self._registry.books)
         for book, seq in self._journal.seqs.items():
             if seq > 1 and book not in known_books:
                 log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": book})
 
-        # A partition without books keeps its journal closed until a command comes, which may start a book.
+        # A partition with nothing to do keeps its journal closed until a command comes, which may start a book.
         while True:
             yield 0
             self._refresh_books()
-            if not self._needs_all_inputs():
+            if not self._has_books_or_writes_shared_dead_letters():
                 yield from self._await_command()
             yield from self._sequence()
 
@@ -197,9 +197,9 @@ class Sequencer(WorkerService):
         """Return the names of all books of any partition: the `running` ones, the retired and the unreadable ones."""
         return {*(book.name for book in running), *self._registry.retired, *self._registry.unreadable}
 
-    def _needs_all_inputs(self) -> bool:
-        """Return whether this partition must read more than commands: it has books, or refuses records for all."""
-        return bool(self._start_times) or self._refuses_for_all
+    def _has_books_or_writes_shared_dead_letters(self) -> bool:
+        """Return whether this partition must read more than commands: it has books, or writes shared dead letters."""
+        return bool(self._start_times) or self._writes_shared_dead_letters
 
     def _refresh_books(self) -> None:
         """Update this partition's books from the registry, if the running books have changed."""
@@ -220,8 +220,8 @@ class Sequencer(WorkerService):
         self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
 
         # The sequencer of the first book that ever ran refuses invalid records for all, so it must know every book.
-        self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
-        validated_books = running if self._refuses_for_all else assigned
+        self._writes_shared_dead_letters = bool(first_book) and partition_of(first_book) == self._partition
+        validated_books = running if self._writes_shared_dead_letters else assigned
         self._intake.running_books = running
         self._intake.set_books(validated_books, self._journal.seqs, self._registry.retired)
 
@@ -237,15 +237,18 @@ class Sequencer(WorkerService):
         return 0 if book in self._journal.seqs else self._journal_clock()
 
     def _await_command(self) -> Turns:
-        """Wait until this partition has an unread command or a book. It yields meanwhile, so the worker can stop it."""
+        """Wait until this partition has an unread command, a book, or the task of writing the shared dead letters.
+
+        It yields meanwhile, so the worker can stop it.
+        """
         command_offsets = self._journal.offsets.get(CONTROL, {})
-        with self._command_watch.used_by(self._partition):
+        with self._command_watch.keep_connected_for(self._partition):
             while True:
                 yield 0
                 if self._command_watch.wait_for_command(self._partition, command_offsets):
                     return
                 self._refresh_books()
-                if self._needs_all_inputs():
+                if self._has_books_or_writes_shared_dead_letters():
                     return
 
     def _is_for_partition(self, head: InputHead) -> bool:
@@ -267,7 +270,7 @@ class Sequencer(WorkerService):
             self._journal.offsets,
             self._is_relevant,
             self._worker_clock,
-            self._journal.read_ahead,
+            self._journal.furthest_read_offsets,
         )
         try:
             self._backlog_checked_at = self._journal_clock()
@@ -275,7 +278,7 @@ class Sequencer(WorkerService):
             while True:
                 # The subscription ends when a first book starts or the last one retires, or with nothing left to read.
                 self._refresh_books()
-                needs_other_topics = self._needs_all_inputs() != reads_all_inputs
+                needs_other_topics = self._has_books_or_writes_shared_dead_letters() != reads_all_inputs
                 has_read_all_commands = not reads_all_inputs and not inputs.is_behind
                 if needs_other_topics or has_read_all_commands:
                     break
@@ -295,7 +298,7 @@ class Sequencer(WorkerService):
         self._open_journal()
         self._registry_books = None  # forces a refresh, because the books depend on the journal's checkpoint
         self._refresh_books()
-        reads_all_inputs = self._needs_all_inputs()
+        reads_all_inputs = self._has_books_or_writes_shared_dead_letters()
 
         self._raise_if_journal_is_lost()
         self._report_crash()
@@ -303,8 +306,10 @@ class Sequencer(WorkerService):
         # The books' time must not go back, even if this worker's clock is behind that of the previous writer.
         newest_record_at = max(self._journal.last_times.values(), default=0)
         self._journal_clock = JournalClock(self._worker_clock, newest_record_at)
+
+        # The partition has no books now. One that starts here later must neither read stale inputs nor miss its first.
         if not reads_all_inputs:
-            self._set_offsets_for_next_book()
+            self._set_offsets_for_future_book()
         return reads_all_inputs
 
     def _open_journal(self) -> None:
@@ -346,7 +351,7 @@ class Sequencer(WorkerService):
                 self._alerts.append(crash_alert(book, journal.last_times[book], self._worker_clock()))
         journal.has_shut_down = False
 
-    def _set_offsets_for_next_book(self) -> None:
+    def _set_offsets_for_future_book(self) -> None:
         """Set the input offsets of a partition without books to where its next book should begin."""
         # The next book must not read the inputs from the time since the last one retired.
         offsets = self._journal.offsets
@@ -421,7 +426,7 @@ class Sequencer(WorkerService):
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
 
         # The sequencer that refuses invalid records for all must also see the prices of other instruments.
-        instrument_filter = None if self._refuses_for_all else self._instruments
+        instrument_filter = None if self._writes_shared_dead_letters else self._instruments
         return inputs.poll(wait_s, gather_s, instrument_filter)
 
     def _append_clock_events(self, inputs: Subscription, now: int, journaled: list[Event]) -> None:
@@ -430,23 +435,23 @@ class Sequencer(WorkerService):
         Every `TICK_NS`, all books get one that moves their time to `now`, unless older records are left on the inputs.
         Otherwise, the books whose new records may call for orders get one that ends the moment and leaves the time.
         """
-        self._look_for_backlog(inputs, now)
+        self._refresh_is_behind_if_delayed(inputs, now)
         if not inputs.is_behind and now >= self._next_clock_at:
-            for book in self._start_times:
+            for book in self._books:
                 self._journal.append_clock(book, now, journaled)
             self._next_clock_at = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.lags())
         else:
-            for book in sorted(books_to_decide(journaled, is_behind=inputs.is_behind) & self._start_times.keys()):
+            for book in sorted(books_to_decide(journaled, is_behind=inputs.is_behind) & self._books.keys()):
                 self._journal.end_moment(book, journaled)
 
-    def _look_for_backlog(self, inputs: Subscription, now: int) -> None:
+    def _refresh_is_behind_if_delayed(self, inputs: Subscription, now: int) -> None:
         """Ask Kafka where the inputs end if this sequencer was held up, so that `inputs.is_behind` can be trusted."""
         if inputs.is_behind:
             return
         was_delayed = now - self._backlog_checked_at > BEHIND_NS
         if was_delayed:
-            inputs.extend_backlog()
+            inputs.refresh_is_behind()
         self._backlog_checked_at = now
 
     def _ask_strategies(self, journaled: list[Event], now: int, latest_plausible: int) -> None:
@@ -503,7 +508,7 @@ class Sequencer(WorkerService):
         """
         if topic in PUBLIC:  # market data and texts, which go to every book that reads their key
             if self._intake.is_unread(topic, head):
-                if self._refuses_for_all:  # one sequencer counts for all
+                if self._writes_shared_dead_letters:  # that sequencer also counts for all
                     self._meter.count_input_without_book(topic)
                 return False
             # Each sequencer validates the prices of its books only, so that none has to decode all.
@@ -514,7 +519,7 @@ class Sequencer(WorkerService):
 
         # A fill that names no known book may still be for one of this partition's, which it must then halt.
         is_stray_fill = topic == FILLS and head.named_book not in self._all_book_names
-        return self._refuses_for_all or is_stray_fill or self._intake.is_active_book(head.named_book)
+        return self._writes_shared_dead_letters or is_stray_fill or self._intake.is_active_book(head.named_book)
 
     def _journal_or_refuse(self, raw: RawRecord, now: int, latest_plausible: int, journaled: list[Event]) -> None:
         """Validate an input, and append it to `journaled` for each of this partition's books that it concerns.
@@ -580,7 +585,7 @@ class Sequencer(WorkerService):
         # differ, so this sequencer may be the only one to find that a record is from the future.
         is_from_the_future = is_in_the_future(raw.topic, head.observed_at, latest_plausible)
         is_command_or_price = raw.topic == CONTROL or head.is_market_data_on(raw.topic)
-        if self._refuses_for_all or is_command_or_price or is_from_the_future:
+        if self._writes_shared_dead_letters or is_command_or_price or is_from_the_future:
             self._dead_letters.append(letter)
             alert = alert_about(letter, self._intake.book_to_alert(raw.topic, book))
             if alert:

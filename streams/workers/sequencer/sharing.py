@@ -27,11 +27,11 @@ from quorum.streams.workers.sequencer.intake import InputHead
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""
-BATCH_BYTES = 2_000
+BATCH_OVERHEAD_BYTES = 2_000
 """Memory that a batch takes besides its records."""
 STALLED_S = 1.0
 """A read that takes longer than this is stuck, so records may be waiting."""
-ENDS_S = 1.0
+ENDS_REFRESH_INTERVAL_S = 1.0
 """Seconds between updates of the inputs' ends, which the metrics show, and of the topics that have grown."""
 log = getLogger("quorum.inputs")
 
@@ -53,8 +53,9 @@ class _Batch:
         self.end_offsets = inputs.next_offsets
         self.checkpoint = inputs.checkpoint
 
+        self.size_bytes = BATCH_OVERHEAD_BYTES
+
         # Prices are indexed by instrument, so that no sequencer has to look at those of the others.
-        self.size_bytes = BATCH_BYTES
         self._price_indexes: dict[str, list[int]] = {}
         self._other_indexes: list[int] = []
         for index, (record, head) in enumerate(records):
@@ -113,14 +114,17 @@ class _SharedReader:
 
         self.active_read: _ActiveRead | None = None
         self.pending_backlog_ends: list[Offsets] = []
-        """End offsets up to which the next read must extend the backlog."""
+        """The ends of the input topics, as subscriptions have found them since the last read.
+
+        The next read treats all records up to there as a backlog: old records, which are merged by time.
+        """
         self.is_behind = inputs.is_behind
         self.has_failed = False
 
         self.cached_ends: list[tuple[str, int, int]] = []
         """The topic, partition and end offset of each input, as of a recent read."""
         self.grown_topics: list[str] = []
-        self.ends_cached_s = 0.0
+        self.ends_refreshed_at_s = 0.0
 
     def add(self, batch: _Batch, *, keep_consumed: bool) -> None:
         """Append a batch. Drop the oldest ones if memory is short, or if all subscriptions have consumed them.
@@ -138,7 +142,7 @@ class _SharedReader:
         self.size_bytes += batch.size_bytes
         self.end_offsets = batch.end_offsets
 
-    def has_batches_for(self, subscription: Subscription) -> bool:
+    def has_unconsumed_batches_for(self, subscription: Subscription) -> bool:
         """Return whether this reader has read batches that a subscription has not consumed."""
         return self.next_batch_numbers[subscription] < self.first_batch_number + len(self.batches)
 
@@ -176,18 +180,18 @@ class Subscription:
         saved_offsets: dict[str, dict[str, int]],
         is_relevant: Callable[[str, InputHead], bool],
         clock: Callable[[], int],
-        read_ahead: dict[str, dict[str, int]],
+        furthest_read_offsets: dict[str, dict[str, int]],
     ) -> None:
         """Prepare to read; `connect` starts. `is_relevant` returns whether to keep a record, given topic and head.
 
         The subscription updates two of the caller's dictionaries, by topic and partition, which must be saved together:
-        `saved_offsets` says where to resume, and `read_ahead` how far reading has come where that is further.
+        `saved_offsets` says where to resume, and `furthest_read_offsets` how far reading has come, if further.
         """
         self._kafka = kafka
         self._readers = readers
         self._topics = topics
         self._saved_offsets = saved_offsets
-        self._read_ahead = read_ahead
+        self._furthest_read_offsets = furthest_read_offsets
         self._is_relevant = is_relevant
         self._clock = clock
         self._next_offsets: Offsets = ()
@@ -198,12 +202,14 @@ class Subscription:
         self.is_behind = False
         """Whether more records are known to be waiting."""
 
-    def connect(self, start: Literal["earliest", "latest"]) -> None:
-        """Leave any previous reader, and open a new one at the saved offsets. A topic without any begins at `start`.
+    def connect(self, start_without_offset: Literal["earliest", "latest"]) -> None:
+        """Leave any previous reader, and open a new one at the saved offsets.
 
-        Raises KafkaError if the cluster does not answer.
+        A topic that has none begins at `start_without_offset`. Raises KafkaError if the cluster does not answer.
         """
-        reader = _SharedReader(InputPartitions(self._kafka, self._topics, self._saved_offsets, start, self._clock))
+        reader = _SharedReader(
+            InputPartitions(self._kafka, self._topics, self._saved_offsets, start_without_offset, self._clock)
+        )
         self.close()
         reader.next_batch_numbers[self] = 0
         self._reader = reader
@@ -224,7 +230,7 @@ class Subscription:
                 continue
 
             saved_offset = topic_offsets.get(str(number), 0)
-            read_until = max(saved_offset, self._read_ahead.get(topic, {}).get(str(number), 0))
+            read_until = max(saved_offset, self._furthest_read_offsets.get(topic, {}).get(str(number), 0))
             if start_offset > read_until:
                 where = {"topic": topic, "partition": number, "from": read_until, "to": start_offset}
                 log.warning("input records were deleted before they were read", extra=where)
@@ -261,16 +267,20 @@ class Subscription:
         self._read_or_wait(max(wait_s - gather_s, 0.0))
         return self._consume_batches(instruments)
 
-    def extend_backlog(self) -> None:
-        """Treat all records now on the input topics as a backlog, which is merged by time. Raises KafkaError."""
+    def refresh_is_behind(self) -> None:
+        """Ask Kafka where the input topics end, and set `is_behind` if this sequencer has yet to consume up to there.
+
+        The unread records become a backlog, which is merged by time. Raises KafkaError.
+        """
         reader = self._reader
-        current_ends = reader.inputs.current_ends()
+        topic_ends = reader.inputs.current_ends()
         with self._readers.lock:
-            # Another sequencer may be reading now, so the ends wait for the next read.
-            if not _has_reached(reader.end_offsets, current_ends):
-                reader.pending_backlog_ends.append(current_ends)
+            # The reader is shared. Another sequencer may be reading with it now, so the ends wait for the next read.
+            has_read_to_ends = _has_reached(reader.end_offsets, topic_ends)
+            if not has_read_to_ends:
+                reader.pending_backlog_ends.append(topic_ends)
                 reader.is_behind = True
-            self.is_behind = reader.is_behind or reader.has_batches_for(self)
+            self.is_behind = reader.is_behind or reader.has_unconsumed_batches_for(self)
 
     def lags(self) -> list[tuple[str, int, int]]:
         """Return topic, partition and number of unread offsets of each input whose end is known, as of a recent read.
@@ -294,14 +304,16 @@ class Subscription:
             raise KafkaError("reading the inputs has failed in another sequencer of this worker, whose error says why")
         if reader.grown_topics:
             log.info("reading added partitions", extra={"topics": reader.grown_topics})
-            self.connect("earliest")
+            self.connect(start_without_offset="earliest")
             return
 
         with self._readers.lock:
             # A reader drops batches when memory is short, even if a slow sequencer still needs them.
             has_missed_batches = reader.next_batch_numbers[self] < reader.first_batch_number
-            # Moving only to readers that are no smaller brings all sequencers together. After a miss, any will do.
-            other = self._find_other_reader(0 if has_missed_batches else len(reader.next_batch_numbers))
+            # Moving only to readers with at least as many subscriptions brings all sequencers together. After a miss,
+            # any reader will do.
+            subscription_count = len(reader.next_batch_numbers)
+            other = self._find_other_reader(min_subscriptions=0 if has_missed_batches else subscription_count)
             is_unused = False
             if other is not None:
                 is_unused = self._leave_reader()
@@ -312,9 +324,9 @@ class Subscription:
         if is_unused:
             reader.inputs.close()
         if other is not None:
-            self.extend_backlog()  # it may not know of a backlog that the previous one had found
+            self.refresh_is_behind()  # the new reader may not know of a backlog that the previous had found
         elif has_missed_batches:
-            self.connect("earliest")
+            self.connect(start_without_offset="earliest")
 
     def _find_other_reader(self, min_subscriptions: int) -> _SharedReader | None:
         """Return another reader of the same partitions that has the records that this subscription needs next.
@@ -334,7 +346,7 @@ class Subscription:
         done = threading.Event()
         with self._readers.lock:
             # While the reader works through a backlog, the batches that it has are consumed before more are read.
-            has_unconsumed_batches = reader.has_batches_for(self)
+            has_unconsumed_batches = reader.has_unconsumed_batches_for(self)
             if reader.has_failed or (has_unconsumed_batches and reader.is_behind):
                 return
 
@@ -373,15 +385,17 @@ class Subscription:
             records = reader.inputs.poll(0.0 if is_backlog_empty else wait_s)
 
             # Only the reading thread may ask the consumer, so it does that for the others too.
-            if time.monotonic() > reader.ends_cached_s + ENDS_S:
+            if time.monotonic() > reader.ends_refreshed_at_s + ENDS_REFRESH_INTERVAL_S:
                 reader.cached_ends = list(reader.inputs.cached_ends())
-                reader.ends_cached_s = time.monotonic()
+                reader.ends_refreshed_at_s = time.monotonic()
                 reader.grown_topics = reader.inputs.grown_topics
             batch = _Batch(records, reader.end_offsets, reader.inputs)
         finally:
             with self._readers.lock:
                 if batch is not None and batch.end_offsets != reader.end_offsets:
-                    reader.add(batch, keep_consumed=len(self._readers.open) > 1)
+                    # The sequencers of other readers can move to this one only while it has the batches that they need.
+                    has_other_readers = len(self._readers.open) > 1
+                    reader.add(batch, keep_consumed=has_other_readers)
                 reader.active_read = None
                 reader.has_failed = batch is None
                 reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.pending_backlog_ends)
@@ -428,7 +442,8 @@ class Subscription:
         """Move to `next_offsets`, and write the `checkpoint` into the offsets that the sequencer saves.
 
         The two differ in topics of fills, where the checkpoint stays before trailing transaction markers. There the
-        offset that was really reached is saved too, so that a later deletion of only those markers raises no alarm.
+        offset that was really reached is saved too, in a second map, so that a later deletion of only those markers
+        raises no alarm.
         """
         self._next_offsets = next_offsets
         self._checkpoint = checkpoint
@@ -437,6 +452,6 @@ class Subscription:
         for (topic, number), saved_offset, next_offset in zip(partitions, checkpoint, next_offsets, strict=True):
             self._saved_offsets.setdefault(topic, {})[str(number)] = saved_offset
             if next_offset > saved_offset:
-                self._read_ahead.setdefault(topic, {})[str(number)] = next_offset
-            elif topic in self._read_ahead:
-                self._read_ahead[topic].pop(str(number), None)
+                self._furthest_read_offsets.setdefault(topic, {})[str(number)] = next_offset
+            elif topic in self._furthest_read_offsets:
+                self._furthest_read_offsets[topic].pop(str(number), None)

@@ -71,17 +71,18 @@ class Journal(JournalNumbering):
         self._producers: deque[Producer] = deque()
         self.end_offset = 0
         """The offset after the last Kafka record that this writer has committed."""
-        self._unconfirmed_end: int | None = None
+        self._assumed_end_offset: int | None = None
         """The offset at which the journal seemed to end when it was opened, until a write has confirmed that."""
 
         # The checkpoint
         self.offsets: dict[str, dict[str, int]] = {}
         """The next offset to read, by input topic and partition."""
-        self.read_ahead: dict[str, dict[str, int]] = {}
+        self.furthest_read_offsets: dict[str, dict[str, int]] = {}
         """How far reading had come, where that is beyond `offsets`."""
         self.has_shut_down = False
         """Whether the newest Kafka record ends its writer's work. Set it before that last `write`."""
         self._landmarks: dict[str, Landmarks] = {}
+        """By book, the ids of records that `fills` must still have. A missing one shows that records were lost."""
 
         self._fills_offset = 0
         """How far this partition of `fills` had been read at the last look."""
@@ -115,27 +116,28 @@ class Journal(JournalNumbering):
     def _recover(self) -> dict[str, int]:
         """Read the journal backwards, to resume from its newest checkpoint and to learn its newest records.
 
-        Return the checksums of those records, by their identities.
+        Return the checksums of those records, by their identities. The journal's end is only assumed until the first
+        write confirms it, because a broker that has been replaced as leader may show an old one.
         """
         await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
 
-        self._unconfirmed_end = 0
+        self._assumed_end_offset = 0
         has_checkpoint = False
         checksums: list[tuple[str, int]] = []
         for kafka_record in map(JournalFrame.of, read_backwards(self._kafka, JOURNAL, self._partition)):
             frame = kafka_record.heads(read_head_with_checksum)
             if frame is not None:  # None if no sequencer wrote it
                 checkpoint, heads = frame
-                checksums += map(self.recall, heads)
+                checksums += map(self.restore_time_and_identify, heads)
                 if not has_checkpoint:
                     has_checkpoint = True
                     self._resume_from(checkpoint)
-                    self._unconfirmed_end = kafka_record.offset + 1
+                    self._assumed_end_offset = kafka_record.offset + 1
             if len(checksums) >= REMEMBERED_IDS:
                 break
         return dict(checksums)
 
-    def read_checkpoint(self) -> None:
+    def load_seqs_and_offsets(self) -> None:
         """Load each book's last sequence number and the input offsets from the partition's newest Kafka record.
 
         This does not fence off other writers, so they may still be active.
@@ -146,7 +148,7 @@ class Journal(JournalNumbering):
         """Continue with the sequence numbers, input offsets and landmarks of a checkpoint."""
         self.seqs = dict(checkpoint.seqs)
         self.offsets = checkpoint.offsets
-        self.read_ahead = checkpoint.passed
+        self.furthest_read_offsets = checkpoint.passed  # only where reading had gone beyond `offsets`
         self.has_shut_down = checkpoint.has_shut_down
         self._landmarks = checkpoint.landmarks
         self._fills_offset = checkpoint.fills_read(self._partition)
@@ -194,8 +196,9 @@ class Journal(JournalNumbering):
         log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": partition})
         read_offsets = self.offsets[FILLS]
 
-        # The old offset is kept, so that starting after 0 is not taken for a deletion of unread records.
-        self.read_ahead.setdefault(FILLS, {}).setdefault(str(partition), read_offsets[str(partition)])
+        # Kafka may have deleted the oldest records, so that reading begins later than 0. The old offset shows that
+        # those had been read, which prevents an alarm about unread records.
+        self.furthest_read_offsets.setdefault(FILLS, {}).setdefault(str(partition), read_offsets[str(partition)])
         read_offsets[str(partition)] = 0
 
     def rewind_replaced_commands(self, books: Collection[str], journaled_identities: Iterable[str], now: int) -> bool:
@@ -217,17 +220,19 @@ class Journal(JournalNumbering):
         journal_time = min(max(self.last_times.values()), now)
         unread_since = journal_time - LOSS_UNNOTICED_NS if has_shrunk else journal_time
 
-        for offset, command in self._unread_commands(unread_since, resume_offset, set(journaled_identities)):
-            # If the topic has grown past the offset again, a new command looks like a misdated one that was refused.
-            # Only a pause or a kill is then safe to read again.
+        for offset, command in self._unread_commands_newest_first(
+            unread_since, resume_offset, set(journaled_identities)
+        ):
+            # Unless the topic is shorter than before, the command may have been read already, and refused for a wrong
+            # date. Only a pause or a kill is then safe to read again.
             stops_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
             if has_shrunk or stops_a_book:
-                resume_offset = offset
+                resume_offset = offset  # the oldest such command comes last, and wins
 
         self.offsets[CONTROL]["0"] = resume_offset
         return resume_offset != saved_offset
 
-    def _unread_commands(
+    def _unread_commands_newest_first(
         self, since: int, end_offset: int, journaled_identities: Collection[str]
     ) -> Iterator[tuple[int, Command]]:
         """Yield the commands before `end_offset` on `control` that this journal lacks, with offsets, newest first.
@@ -249,18 +254,18 @@ class Journal(JournalNumbering):
 
         The checkpoint keeps a few such ids, the *landmarks*. If `fills` later lacks one, it has lost records.
         """
-        self._track_fills_offset(offset)
+        self._record_loss_if_fills_shrank(offset)
         self._landmarks[book] = with_newest(self._landmarks.get(book, ()), event_id)
 
-    def _track_fills_offset(self, offset: int) -> None:
+    def _record_loss_if_fills_shrank(self, offset: int) -> None:
         """Record how far this partition of `fills` has been read, and handle a loss of records if that has gone back.
 
         A book's landmarks are the ids of records that `fills` must have before the executor trusts it as a history.
         """
         has_topic_shrunk = offset < self._fills_offset
         if has_topic_shrunk:
-            # The next fill would replace the newest landmark. It may be a lost record, which the executor must find
-            # missing, so it is kept for good.
+            # Each fill normally replaces its book's newest landmark. But that record may be among the lost ones, and
+            # only its absence would warn the executor of the gap. So that landmark is kept for good.
             self._landmarks = {book: with_newest_pinned(landmarks) for book, landmarks in self._landmarks.items()}
             self._books_with_lost_fills = [book for book in self._landmarks if book in self.seqs]
         self._fills_offset = offset
@@ -272,7 +277,7 @@ class Journal(JournalNumbering):
         """
         offset = self.offsets.get(FILLS, {}).get(str(self._partition))
         if offset is not None:
-            self._track_fills_offset(offset)
+            self._record_loss_if_fills_shrank(offset)
         books = self._books_with_lost_fills
         self._books_with_lost_fills = []
         return books
@@ -284,7 +289,7 @@ class Journal(JournalNumbering):
         # Landmarks are the ids of fills by which a loss of records is detected. A retired book has no `seq`, and
         # needs none.
         landmarks = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return SequencerCheckpoint(self.seqs, self.offsets, landmarks, self.read_ahead, self.has_shut_down)
+        return SequencerCheckpoint(self.seqs, self.offsets, landmarks, self.furthest_read_offsets, self.has_shut_down)
 
     def write(self, journaled: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Publish `events` (dead letters and alerts), then commit `journaled` together with the input offsets.
@@ -308,9 +313,9 @@ class Journal(JournalNumbering):
                 producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=on_delivery)
 
             # The first write shows whether this writer has resumed from the journal's true end.
-            if self._unconfirmed_end is not None:
+            if self._assumed_end_offset is not None:
                 producer.flush(TIMEOUT_S)
-                self._confirm_end(self._unconfirmed_end, delivered)
+                self._confirm_end(self._assumed_end_offset, delivered)
 
         # A producer is busy for a moment after its commit, so the next transaction uses another.
         self._producers.rotate(1)
@@ -336,7 +341,7 @@ class Journal(JournalNumbering):
         )
         if any(map(checkpoint_of, between)):
             raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
-        self._unconfirmed_end = None
+        self._assumed_end_offset = None
 
 
 def frames_of(encoded_records: Iterable[bytes]) -> list[list[bytes]]:

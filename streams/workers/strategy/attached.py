@@ -28,7 +28,10 @@ class AttachedStrategies(WorkerService):
         self._strategies: Strategies | None = None
         self._strategies_lock = threading.Semaphore()
         self._queued_batches = deque[JournalBatch](maxlen=MAX_WAITING)
-        """Committed records that the writer's thread has left to this service's thread."""
+        """Committed records that the thread which writes the journal has left to this service's thread.
+
+        If the queue is full, the oldest are dropped. The strategies notice the gap, and read those from the log.
+        """
         self._wake = threading.Event()
         self._failure: Exception | None = None
         self._must_restart = False

@@ -45,9 +45,11 @@ class PartitionLog:
             self._publisher.send(answer)
         if answers:  # or the publisher would connect without need
             self._publisher.poll()
+
+        # Snapshots are sent without waiting too, so this regular call also reports those that could not be saved.
         self._snapshots.poll()
 
-    def copy(self, answers: Sequence[Event]) -> None:
+    def publish_journaled_answers(self, answers: Sequence[Event]) -> None:
         """Publish copies of answers that went straight into the journal, so that the readers of `targets` see them.
 
         A header makes the sequencer skip the copies. No decision depends on them, so their delivery is not checked.

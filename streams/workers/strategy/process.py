@@ -174,7 +174,7 @@ def _serve(pipe: Connection, name: str, ban_reasons: Mapping[str, str]) -> NoRet
         reply(pipe, code_digests)
         return ban_reasons.get(code_digests, "")
 
-    runner = StrategyRunner(name, objection=announce_and_check_ban)
+    runner = StrategyRunner(name, reason_not_to_load=announce_and_check_ban)
     while True:
         results: list[bytes] = []
         match pipe.recv():

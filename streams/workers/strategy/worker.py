@@ -60,7 +60,7 @@ class StrategyLog(Protocol):
     def publish(self, answers: Sequence[Event], /) -> None:
         """Write to `targets`. Answers that get lost are published again."""
 
-    def copy(self, answers: Sequence[Event], /) -> None:
+    def publish_journaled_answers(self, answers: Sequence[Event], /) -> None:
         """Show the readers of `targets` answers that are in the journal already."""
 
     def save(self, saved: StateSaved, offset: int, /) -> None:
@@ -221,7 +221,8 @@ class StrategyGroup:
             return []
 
         answers = strategy.ask(records, self._answer_time())
-        # New settings among the records may have moved the book to a process, which then answers for it.
+        # New settings among the records may bring a user's code. The worker's group of built-in rules has then dropped
+        # the book, and a child process answers for it.
         return [] if book in self.dropped_books else answers
 
     def must_read_log(self, book: str, batch: JournalBatch) -> bool:
@@ -291,7 +292,8 @@ class StrategyGroup:
                     log.critical("strategy stopped: journal records are missing", extra={"book": book})
                     self.drop(book)
 
-            # Feeding may also move a book to a process. Once all are gone, nobody needs the rest of the journal.
+            # This group also drops a book whose new settings bring a user's code, which must run in a child process.
+            # Once all are dropped, nobody needs the rest of the journal.
             if books <= self.dropped_books:
                 return
 
@@ -308,7 +310,8 @@ class StrategyGroup:
         ready = [strategy for strategy in strategies if not strategy.is_ahead]
         self._log.publish([answer for strategy in ready for answer in strategy.pop_answers(self._answer_time())])
         for strategy in ready:
-            self._log.copy(strategy.journaled_answers)
+            # Answers that went straight into the journal have bypassed `targets`, whose readers should see them too.
+            self._log.publish_journaled_answers(strategy.journaled_answers)
             strategy.journaled_answers = []
 
         # Only one snapshot is saved at a time, because the other books wait meanwhile.
@@ -362,7 +365,7 @@ class IsolatedStrategy:
         self._wake = threading.Event()
         self._stopping = threading.Event()
 
-        self._ban_reasons: dict[str, str] = {}
+        self._reasons_not_to_load: dict[str, str] = {}
         """Why code must not be loaded again, by the digests of its files."""
         self._last_crash_seq = -1
         """The last journal record that the previous process had completed when it was lost."""
@@ -407,7 +410,7 @@ class IsolatedStrategy:
 
     def _run_process(self) -> None:
         """Start a process for the strategy, and feed it until it must stop. Raises ProcessLostError if it is lost."""
-        process = StrategyProcess(self._book, self._ban_reasons)
+        process = StrategyProcess(self._book, self._reasons_not_to_load)
         self._process = process
         try:
             strategy_log = self._open_log()
@@ -418,7 +421,9 @@ class IsolatedStrategy:
             # A user's code that hangs, or crashes twice at the same record, would do so at every attempt.
             is_repeated_crash = process.seq == self._last_crash_seq
             if process.code_digests and (error.has_hung or is_repeated_crash):
-                self._ban_reasons[process.code_digests] = str(error)  # the next process refuses to load this code
+                self._reasons_not_to_load[process.code_digests] = str(
+                    error
+                )  # the next process refuses to load this code
             elif not is_repeated_crash:  # the operator is warned only of the first crash at a record
                 self._warnings.append(self._restart_warning(error))
             self._last_crash_seq = process.seq
@@ -451,7 +456,8 @@ class IsolatedStrategy:
             request = self._request
             batches = [self._queued_batches.popleft() for _ in range(len(self._queued_batches))]
             if group.strategies[self._book].should_retry_loading(batches):
-                self._ban_reasons.clear()
+                # Code that hung or crashed gets another try. The next process reads these batches from the log.
+                self._reasons_not_to_load.clear()
                 return
             group.process((self._book, batch) for batch in batches)
 
@@ -476,7 +482,11 @@ class Strategies:
         """`open_log` opens the log for one thread, and `clock` returns the time in ns."""
         self._open_log = open_log
         self._clock = clock
-        self.built_in = StrategyGroup(open_log(), clock, lambda book: StrategyRunner(book, objection=self._isolate))
+
+        # A runner asks before it loads a strategy, and leaves it alone if the book has moved to a child process.
+        self.built_in = StrategyGroup(
+            open_log(), clock, lambda book: StrategyRunner(book, reason_not_to_load=self._move_to_process_if_user_code)
+        )
         """The strategies that run in the caller's thread. Every book begins here, until it turns out to have code."""
         self._isolated: dict[str, IsolatedStrategy] = {}
         """The strategies with a user's code, by book."""
@@ -526,7 +536,7 @@ class Strategies:
             if isolated:
                 isolated.enqueue(batch)
 
-    def _isolate(self, book: Book) -> str:
+    def _move_to_process_if_user_code(self, book: Book) -> str:
         """Move a book to a child process if it has a user's code.
 
         A runner in the worker's process calls this before it loads a book's strategy, and loads it only if the result

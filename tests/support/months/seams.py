@@ -166,7 +166,7 @@ def connected(
         "quorum.streams.supervisor.restart_loop.note_crash": crash,
         "quorum.streams.workers.executor.live_executor.end_process": end_process,
         "quorum.streams.supervisor.monitoring.logs.configure": lambda *_, **__: None,
-        "quorum.streams.workers.strategy.worker.Strategies._isolate": lambda *_: "",
+        "quorum.streams.workers.strategy.worker.Strategies._move_to_process_if_user_code": lambda *_: "",
         "quorum.strategies.isolation.has_own_code": lambda _: False,
         "quorum.cli.live.optional_parts.add_page": lambda *_: lambda: None,
         "quorum.cli.live.paper_dashboard.Terminal": MagicMock(),

@@ -181,7 +181,10 @@ class Session:
         assert self._host.restore(saved)
         self._intake = Intake([BOOK])
         self._intake.remember(
-            dict(self._numbering.recall(read_head_with_checksum(encode(each))) for each in self._journal)
+            dict(
+                self._numbering.restore_time_and_identify(read_head_with_checksum(encode(each)))
+                for each in self._journal
+            )
         )
 
     def _step(self, inputs, *, is_silent=False):

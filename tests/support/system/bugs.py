@@ -30,7 +30,7 @@ BUGS = {
         "streams.workers.sequencer.writer",
         "self._producers = deque(self._make_producer(number) for number in range(PRODUCERS))\n"
         "        return self._recover()",
-        "found, self._unconfirmed_end = self._recover(), None\n"  # without the second defence
+        "found, self._assumed_end_offset = self._recover(), None\n"  # without the second defence
         "        self._producers = deque(self._make_producer(number) for number in range(PRODUCERS))\n"
         "        return found",
     ),
@@ -52,11 +52,15 @@ BUGS = {
         "sequencer",
         4,
         "streams.workers.sequencer.inputs",
-        "offsets.append(source.return_offset)",
+        "offsets.append(source.next_offset_to_hand_out)",
         "offsets.append(source.fetch_offset)",
     ),
     "drops-held-input": Bug(
-        "sequencer", 6, "streams.workers.sequencer.inputs", "[source.return_offset for", "[source.fetch_offset for"
+        "sequencer",
+        6,
+        "streams.workers.sequencer.inputs",
+        "[source.next_offset_to_hand_out for",
+        "[source.fetch_offset for",
     ),
     "trusts-wall-clock": Bug(
         "sequencer",

@@ -89,7 +89,7 @@ class Follower:
             assert [record.offset for record in records if record.partition == n] == expected
 
     def catch_up(self) -> None:
-        self.inputs.extend_backlog()
+        self.inputs.refresh_is_behind()
         while self.inputs.is_behind:
             self.turn()
         assert list(self.offsets[TICKS.name].values()) == [len(keys) for keys in self._stage.keys]

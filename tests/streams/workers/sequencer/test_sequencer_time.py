@@ -86,10 +86,10 @@ class Inputs:
     def connect(self, start: str) -> None:
         pass
 
-    def extend_backlog(self) -> None:
+    def refresh_is_behind(self) -> None:
         pass
 
-    close = extend_backlog
+    close = refresh_is_behind
 
     def lags(self) -> Iterator[tuple[str, int, int]]:
         return iter(())
@@ -102,7 +102,7 @@ class Written(Journal):
         super().__init__(kafka, partition)
         self._world = world
 
-    def read_checkpoint(self) -> None:
+    def load_seqs_and_offsets(self) -> None:
         pass
 
     def open(self) -> list[str]:

@@ -59,7 +59,11 @@ class Rig:
 
     def turn(self, **options: bool) -> None:
         """Journal what waits, and then the strategy's answer. A process answers in its own time."""
-        with nullcontext() if self._isolates else patch.object(Strategies, "_isolate", IN_THIS_PROCESS):
+        with (
+            nullcontext()
+            if self._isolates
+            else patch.object(Strategies, "_move_to_process_if_user_code", IN_THIS_PROCESS)
+        ):
             self.host.turn(**options)
             self.strategy.turn()
             if self.host.inbox.oldest(1):

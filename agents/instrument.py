@@ -153,10 +153,10 @@ class InstrumentState:
     def entry_price(self) -> Decimal:
         """Return the open position's average entry price.
 
-        After a futures roll it is shifted by `entry_offset`, so that the PnL of the earlier contracts still counts.
+        After a futures roll it is shifted by `roll_price_adjustment`, so that the PnL of earlier contracts counts.
         """
         average = self.position.cost / (self.position.quantity * self.spec.multiplier)
-        return average + self.trade.entry_offset if self.trade else average
+        return average + self.trade.roll_price_adjustment if self.trade else average
 
     # The prices that call for a decision. All others are quiet, and a backtest skips them.
 

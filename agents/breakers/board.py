@@ -43,7 +43,7 @@ def open_breaker_names(breakers: Breakers, instrument_list: list[InstrumentState
 # Measuring
 
 
-def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | None = None) -> None:
+def record_if_over_limit(desk: Desk, name: str, value: float, instrument: InstrumentState | None = None) -> None:
     """Record a breach if a value is above the limit of the breaker `name`, for an instrument or else the whole book."""
     limit = desk.book.breakers.limit(name)
     if limit is None or value <= limit:
@@ -72,7 +72,7 @@ def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
 
     # The percentage is always of the full window. Otherwise a failure at the very start would count as 100 %.
     if is_bad:
-        measure(desk, name, 100 * outcomes.count(True) / settings.rate_window)
+        record_if_over_limit(desk, name, 100 * outcomes.count(True) / settings.rate_window)
 
 
 def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
@@ -91,7 +91,7 @@ def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
 
 
 def trip_breached(desk: Desk, instrument: InstrumentState | None = None) -> None:
-    """Trip every circuit breaker for which `measure` has recorded a breach, on one instrument or on the whole book."""
+    """Trip every circuit breaker that has a recorded breach, on one instrument or on the whole book."""
     scope = instrument or desk.breakers
     breaches = scope.breaches
     for name in sorted(breaches):

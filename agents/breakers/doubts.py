@@ -29,17 +29,18 @@ def halt_for_unbooked(desk: Desk, booking: Booking, problem: str) -> None:
     _add_doubt(desk.book, desk.breakers, doubt_id, PositionDoubt(booking.key, _position_change(booking)))
 
 
-def record_difference(book: Book, breakers: Breakers, difference: DifferenceFound) -> None:
-    """Remember a difference from the venue if it concerns a position, and not only an order or the cash."""
+def record_position_mismatch(book: Book, breakers: Breakers, difference: DifferenceFound) -> None:
+    """Store a mismatch between the book's records and the venue's as a reason to doubt the book's position.
+
+    A kill does not report "all closed" while there is such a doubt. A mismatch is not stored if it is too harmless to
+    halt the book, or if it concerns only an order or the cash.
+    """
     # A "forgery" is a record in the executor's name that it has not written, and may have been booked as a fill.
     may_change_position = difference.about in ("position", "trades", "forgery")
     if difference.halts and may_change_position:
-        _add_doubt(
-            book,
-            breakers,
-            difference.id,
-            PositionDoubt(difference.key, difference.unbooked, difference.cause),
-        )
+        # If the mismatch is a refused fill, `cause` is its id and `unbooked` its signed quantity.
+        doubt = PositionDoubt(difference.key, quantity=difference.unbooked, fill_id=difference.cause)
+        _add_doubt(book, breakers, difference.id, doubt)
 
 
 def resolve(doubts: dict[str, PositionDoubt], booking: Booking) -> None:

@@ -1,6 +1,6 @@
 """The circuit breakers on drawdown, daily loss and loss over 24 hours.
 
-Each price updates a cheap estimate of equity, and compares it with one floor for all three limits. A breaker
+Each price updates a cheap estimate of equity, and compares it with one threshold for all three limits. A breaker
 trips only after all prices with the same timestamp have arrived. Before that, equity mixes new prices with old ones,
 and the loss on one side of a hedge would look real.
 """
@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents import agenda, valuation
 from quorum.agents.breakers.board import is_open, trip
-from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, is_within_slot_high, window_max
+from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, is_within_slot_high, slide_and_get_max
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.instrument import InstrumentState
@@ -39,10 +39,11 @@ def apply_price(desk: Desk, instrument: InstrumentState, price_before: float) ->
     is_exchange_rate = instrument.index in desk.rates.converted_by
     is_valued_at_fill_price = multiple != 1.0
     if is_exchange_rate or is_valued_at_fill_price:
+        # The multiple belongs to the market price of the time `priced_at`. It returns to 1 if this price is newer.
         instrument.fill_markup = FillMarkup(priced_at, _price_multiple(instrument))
         _recompute_equity(desk)
 
-    if state.equity < state.equity_floor:
+    if state.equity < state.equity_trip_threshold:
         agenda.decide_at(desk, desk.now)
 
 
@@ -58,10 +59,10 @@ def apply_ticks(desk: Desk, equity_changes: Floats, observed_at: Ints) -> int:
     # Item n is the equity before tick n. The floats are added in the order of single ticks, so they round alike.
     equity = np.concatenate(([state.equity], equity_changes)).cumsum()
 
-    # A breaker trips below the floor. A new peak raises that, so the tighter of the limits on a fall from a peak is
+    # A breaker trips below the threshold. A new peak raises that, so the tighter of the limits on a fall from a peak is
     # also applied to the highest equity before each tick. A limit that is off is None.
     max_loss_pct = min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0)
-    floors = np.maximum((1.0 - max_loss_pct / 100.0) * np.maximum.accumulate(equity), state.equity_floor)
+    floors = np.maximum((1.0 - max_loss_pct / 100.0) * np.maximum.accumulate(equity), state.equity_trip_threshold)
     may_trip = (equity < floors)[1:]
     count = int(may_trip.argmax()) if may_trip.any() else len(equity_changes)
 
@@ -128,7 +129,7 @@ def before_time_passes(desk: Desk, until: int) -> None:
         _recompute_equity(desk)
         state.day_start_equity = state.equity
         state.day_end = desk.day_end(after=until - 1)  # the first end of a day at or after `until`
-        _update_floor(desk)
+        _recompute_trip_threshold(desk)
     _update_peaks(desk, until)
 
 
@@ -158,11 +159,11 @@ def _update_peaks(desk: Desk, until: int) -> None:
     if has_rolling_limit:
         # Equity that lasts across a gap, such as a weekend, is dated near the gap's end. It is still recent then.
         add_to_window(window, max(desk.now // SLOT_NS, last_slot - 1), state.equity)
-        rolling_peak = window_max(window, last_slot)
+        rolling_peak = slide_and_get_max(window, last_slot)
 
     # The equity at which a breaker trips depends on these two peaks.
     if (state.peak_equity, rolling_peak) != (peak_before, rolling_peak_before):
-        _update_floor(desk)
+        _recompute_trip_threshold(desk)
 
 
 def restart_tripped(desk: Desk) -> None:
@@ -192,7 +193,7 @@ def adapt_baselines(desk: Desk, old_book: Book) -> None:
     state.day_start_equity = state.day_start_equity * factor if old_limits.max_daily_loss_pct else state.equity
     peaks = state.recent_peaks if old_limits.max_rolling_loss_pct else []
     state.recent_peaks = [(slot, peak * factor) for slot, peak in peaks]
-    _update_floor(desk)
+    _recompute_trip_threshold(desk)
 
 
 # The limits
@@ -215,7 +216,9 @@ def check_equity(desk: Desk) -> None:
         # A backtest whose bars are all on time needs no timer. It restarts the day when its clock passes the end.
         if not desk.is_backtest_without_late_bars:
             agenda.set_timer(desk, state.day_end)
-    _update_floor(desk)
+
+    # A trip or a new day changes the equity below which the next loss breaker trips.
+    _recompute_trip_threshold(desk)
 
 
 def loss_pct_of(breakers: Breakers, name: str) -> float:
@@ -224,11 +227,11 @@ def loss_pct_of(breakers: Breakers, name: str) -> float:
     return max(fall_pct(breakers.equity, baseline), 0.0)
 
 
-def _update_floor(desk: Desk) -> None:
+def _recompute_trip_threshold(desk: Desk) -> None:
     """Store the equity below which the first of the loss breakers would trip."""
     armed = _armed_breakers(desk)
     floors = [baseline * (1.0 - limit_pct / 100.0) for _, baseline, limit_pct in armed if baseline > 0.0]
-    desk.breakers.equity_floor = max(floors, default=-inf)
+    desk.breakers.equity_trip_threshold = max(floors, default=-inf)
 
 
 def _armed_breakers(desk: Desk) -> list[tuple[str, float, float]]:
@@ -238,7 +241,7 @@ def _armed_breakers(desk: Desk) -> list[tuple[str, float, float]]:
     loss_breakers = (
         ("drawdown", state.peak_equity, settings.max_drawdown_pct),
         ("daily_loss", state.day_start_equity, settings.max_daily_loss_pct),
-        ("rolling_loss", window_max(state.recent_peaks, desk.now // SLOT_NS), settings.max_rolling_loss_pct),
+        ("rolling_loss", slide_and_get_max(state.recent_peaks, desk.now // SLOT_NS), settings.max_rolling_loss_pct),
     )
 
     # An open breaker is not armed, with one exception. A loss on a day's last bar keeps the daily breaker open through

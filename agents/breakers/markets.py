@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 
 from quorum.agents import agenda
 from quorum.agents.breakers import board
-from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, window_max
+from quorum.agents.breakers.windows import SLOTS, VALUE, add_to_window, fall_pct, slide_and_get_max
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
@@ -31,16 +31,18 @@ def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before:
 
     # A flash move is the change from one close to the next, in percent.
     if settings.flash_move_pct and close_before and market.close != close_before:
-        board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument)
+        board.record_if_over_limit(
+            desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument
+        )
 
     # The spread counts in basis points.
     if kind == QUOTE and market.price:
         bid, ask, _, _, _, _ = values
-        board.measure(desk, "spread", 10_000.0 * (ask - bid) / abs(market.price), instrument)
+        board.record_if_over_limit(desk, "spread", 10_000.0 * (ask - bid) / abs(market.price), instrument)
 
     if settings.max_move_pct:
         move_pct = _record_move(instrument, row, _slot_ns(settings))
-        board.measure(desk, "fast_move", move_pct, instrument)
+        board.record_if_over_limit(desk, "fast_move", move_pct, instrument)
 
 
 def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill: OrderFilled) -> None:
@@ -48,7 +50,7 @@ def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill
     expected = order.expected_price()
     if expected:
         slippage_bps = 10_000.0 * order.params.side * (float(fill.price) - expected) / abs(expected)
-        board.measure(desk, "slippage", slippage_bps, instrument)
+        board.record_if_over_limit(desk, "slippage", slippage_bps, instrument)
 
 
 def measure_data_gap(desk: Desk, instrument: InstrumentState, limit_s: int) -> None:
@@ -71,9 +73,9 @@ def measure_data_gap(desk: Desk, instrument: InstrumentState, limit_s: int) -> N
             break
         silent_since = calendar.next_open(silent_since)
 
-    # After a breach, the next check is one more limit from now.
+    # A recorded breach trips the breaker in this same decision. The next check is then one more limit from now.
     if now - silent_since >= too_long_ns:
-        board.measure(desk, "data_gap", (now - silent_since) // NS_PER_S, instrument)
+        board.record_if_over_limit(desk, "data_gap", (now - silent_since) // NS_PER_S, instrument)
         silent_since = now
     agenda.set_timer(desk, silent_since + too_long_ns, instrument)
 
@@ -98,8 +100,8 @@ def _record_move(instrument: InstrumentState, row: Row, slot_ns: int) -> float:
 
     # A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
     # So a fall may start at this bar's high, but a rise only at its open.
-    top = max(window_max(instrument.recent_highs, slot), high)
-    bottom = min(-window_max(instrument.negated_lows, slot), open_price)
+    top = max(slide_and_get_max(instrument.recent_highs, slot), high)
+    bottom = min(-slide_and_get_max(instrument.negated_lows, slot), open_price)
 
     # A bar's high and low count from its start, and its close from its end.
     if kind == BAR:
@@ -140,7 +142,7 @@ def record_ticks(book: Book, instrument: InstrumentState, prices: Floats, times:
     for window, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):
         extremes = np.maximum.reduceat(values, group_starts)
         for slot, extreme in zip(slots[group_starts].tolist(), extremes.tolist(), strict=True):
-            window_max(window, slot)  # drops what has left the window
+            slide_and_get_max(window, slot)  # only the slide matters here: it drops the slots that are too old
             add_to_window(window, slot, extreme)
 
 
@@ -150,7 +152,7 @@ def forget_moves(instrument: InstrumentState) -> None:
     instrument.negated_lows = []
 
 
-def adjust_moves(instrument: InstrumentState, factor: float) -> None:
+def rescale_recent_prices(instrument: InstrumentState, factor: float) -> None:
     """Adjust the fast-move breaker's recent prices for a split or a dividend, so that it does not see a crash."""
     for window in instrument.recent_highs, instrument.negated_lows:
         window[:] = [(slot, price * factor) for slot, price in window]

@@ -19,7 +19,7 @@ from quorum.agents.orders.execution_reports import is_needed
 from quorum.agents.state.orders import Order
 from quorum.ledger.corporate_actions import DELISTED
 from quorum.ledger.money import ZERO
-from quorum.ledger.order_states import NOT_RESTING, TOO_SMALL_ALONE
+from quorum.ledger.order_states import NOT_RESTING, TRIGGERED_LOT_TOO_SMALL
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.base import Event
@@ -80,7 +80,7 @@ def on_market_data(
 
 
 def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of event
-    """Pass an event to the breaker that it concerns: one on the strategy, on the models or on the venue."""
+    """Pass an event to the breaker that it concerns: one on the strategy, the models, the venue or prices."""
     instrument = desk.instruments.get(event.key)
     match event:
         # The strategy and the user's risk file
@@ -108,13 +108,15 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
                 faults.report_stray_answer(desk, event, event.order)
         case OrderAccepted() if instrument:
             board.count_rate(desk, "rejected_orders", is_bad=False)
-        case DifferenceFound():
+        case DifferenceFound():  # the book's records do not match the venue's
             faults.report_difference(desk, event)
-            doubts.record_difference(desk.book, desk.breakers, event)
+            doubts.record_position_mismatch(desk.book, desk.breakers, event)
         case OtherHoldingChanged() if instrument:
             faults.report_owners_trade(desk, instrument, event)
+
+        # A split or a dividend shifts the price, which the breaker on fast moves must not take for a crash.
         case CorporateActionApplied() if instrument:
-            markets.adjust_moves(instrument, event.factor)
+            markets.rescale_recent_prices(instrument, event.factor)
             if event.action == "delisting":
                 timetable.keep_flat(instrument, DELISTED)
 
@@ -238,8 +240,9 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
         if text:
             desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
 
-    # A stop that was too small for the venue is not lost. It has triggered, and an exit replaces it.
-    if faults.has_lost_stop(instrument.orders, order) and cancel_reason != TOO_SMALL_ALONE:
+    # The executor cancels a triggered stop whose lot is below the venue's minimum order. That is no lost stop, because
+    # the desk then closes the whole position with one exit.
+    if faults.has_lost_stop(instrument.orders, order) and cancel_reason != TRIGGERED_LOT_TOO_SMALL:
         board.halt(desk, instrument.name, "the venue keeps no stop for the position")
 
 

@@ -35,7 +35,7 @@ def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     while unanswered.bars and not _is_fresh(desk, unanswered.bars[0].closed_at):
         del unanswered.bars[0]
     unanswered.bars.append(ClosedBar(desk.seq, desk.now))
-    unanswered.has_fresh_answer = False
+    unanswered.is_recent_bar_answered = False
 
     # A strategy that has already timed out or failed gets no new timeout. The backlog of an outage delays the start.
     if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT_BREAKER, FAILED_BREAKER}:
@@ -60,7 +60,7 @@ def record_answer(desk: Desk) -> None:
         if answered_count and _is_fresh(desk, unanswered.bars[answered_count - 1].closed_at):
             del unanswered.bars[:answered_count]
             unanswered.waiting_since = unanswered.bars[0].closed_at
-            unanswered.has_fresh_answer = True
+            unanswered.is_recent_bar_answered = True
 
     # An answer can only postpone the timeout.
     deadlines = (unanswered.waiting_since + ANSWER_WITHIN_NS for unanswered in answers.unanswered.values())
@@ -90,13 +90,14 @@ def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:
     if answers.overdue_at == NEVER:  # all is answered, or the strategy has timed out or failed
         return False
 
+    # A strategy that lags may still owe its answer to the newest bar. Its answer to a recent bar is enough to trade.
     # A portfolio's weights depend on each other, so it waits for the answers to all instruments' bars.
     if desk.book.has_portfolio:
-        return not all(unanswered.has_fresh_answer for unanswered in answers.unanswered.values())
+        return not all(unanswered.is_recent_bar_answered for unanswered in answers.unanswered.values())
 
-    # A rule must not do that: with many instruments, some bar is nearly always unanswered.
+    # Any other strategy waits only for this instrument: among many, some bar is nearly always unanswered.
     unanswered = answers.unanswered.get(instrument.primary.name)
-    return unanswered is not None and not unanswered.has_fresh_answer
+    return unanswered is not None and not unanswered.is_recent_bar_answered
 
 
 def on_silent_strategy(desk: Desk) -> None:

@@ -35,7 +35,7 @@ def is_within_slot_high(window: RollingMax, slot: int, value: float) -> bool:
     return bool(window) and window[-1][SLOT] == slot and window[-1][VALUE] >= value
 
 
-def window_max(window: RollingMax, slot: int) -> float:
+def slide_and_get_max(window: RollingMax, slot: int) -> float:
     """Slide a rolling window forward to end at the time slot `slot`, and return its maximum; -inf if it is empty."""
     while window and window[0][SLOT] < slot - SLOTS:
         del window[0]

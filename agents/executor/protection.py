@@ -23,7 +23,7 @@ from quorum.agents.executor.protective_orders import (
 )
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, plain, to_cent, total
-from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
+from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TRIGGERED_LOT_TOO_SMALL
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, role_name
 from quorum.schemas.venue import OrderReport
@@ -243,7 +243,7 @@ def _resolve_small_lots(
 
     if tradable_quantity(instrument, closable) > ZERO:
         # The lots can trade together, but a stop may not trade more than its entry. The desk sends one exit for all.
-        log.end_order(state, order, OrderCanceled, TOO_SMALL_ALONE)
+        log.end_order(state, order, OrderCanceled, TRIGGERED_LOT_TOO_SMALL)
     elif is_dust(instrument, closable):
         if not instrument.working_placements:  # an entry may still make the position sellable
             _write_off_dust(state, instrument, order, closable)

@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import missed
-from quorum.agents.goals.sizer import is_too_small, keepable_position, present_size, size_entries, whole_lots
+from quorum.agents.goals.sizer import is_too_small, position_unless_closing, present_size, size_entries, whole_lots
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Goal, GoalSource, ReceivedTarget, SizedLeg, TradeReason
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
@@ -53,7 +53,10 @@ def with_inherited_levels(earlier: Target, target: Target) -> Target:
 def make_goal(
     desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal, source: GoalSource = "strategy"
 ) -> None:
-    """Make a target the goal that the instrument's orders work towards, and size its entries on the given equity."""
+    """Make a target the goal that the instrument's orders work towards, and size its entries on the given equity.
+
+    The new goal's `max_quantity`, the most that it keeps, starts as the open position. Its market leg may change that.
+    """
     target = received.target
     side = _wanted_side(instrument, target.legs)
 
@@ -63,7 +66,15 @@ def make_goal(
 
     vote_id = received.cause if source == "vote" else received.vote_id
     reason = TradeReason(target.reason, received.received_at, vote_id)
-    goal = Goal(target, received.cause, received.unit, side, source=source, timing=received.timing, reason=reason)
+    goal = Goal(
+        target,
+        received.cause,
+        received.unit,
+        side,
+        source=source,
+        scheduled_auction=received.scheduled_auction,
+        reason=reason,
+    )
     old_goal = instrument.goal
     _replace_goal(desk, instrument, goal, equity)
 
@@ -73,10 +84,12 @@ def make_goal(
         if leg.limit or leg.trigger:
             resting_legs.append(leg)
         elif leg.size and received.unit == "weight":
-            _hold_weight(desk, instrument, leg, abs(leg.size) * received.scale, equity, received.tolerance_pct)
+            _set_weight_market_leg(
+                desk, instrument, leg, abs(leg.size) * received.weight_scale, equity, received.tolerance_pct
+            )
             _keep_working_entry(instrument, old_goal.market_leg)
         elif leg.size:
-            _hold_fraction(desk, instrument, leg, old_goal, equity)
+            _set_fraction_market_leg(desk, instrument, leg, old_goal, equity)
 
     # A target that does not say what to hold now lets an exit that has begun go on.
     do_all_legs_rest = len(resting_legs) == len(target.legs)
@@ -120,26 +133,30 @@ def _replace_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: D
             trade.size = present_size(desk, instrument, equity) or trade.size
 
     # Until its legs say otherwise, the goal keeps the open position on its side.
-    goal.max_quantity = keepable_position(instrument, goal.side).quantity
+    goal.max_quantity = position_unless_closing(instrument, goal.side).quantity
     goal.time_limit_side = goal.side  # the side to give up when the target's time limit passes
 
 
 def _keep_unfinished_exit(instrument: InstrumentState, old_goal: Goal) -> None:
-    """Carry the old goal's unfinished exit into the new goal, whose legs all wait for a price and do not revoke it."""
+    """Carry the old goal's unfinished exit into the new goal, whose legs all wait for a price and do not revoke it.
+
+    A goal's `market_leg` is the position to hold now, and its `max_quantity` the most that it keeps.
+    """
     goal = instrument.goal
     trade = instrument.trade
 
-    # The old goal was cutting the position down to its market leg, and more than that is still open.
-    # A goal's `max_quantity` is the most that it keeps, and that of a new goal starts as the open position.
+    # A partial exit: the old goal was cutting the position down to its market leg, and more than that is still open.
+    open_quantity = goal.max_quantity  # a new goal starts by keeping all that is open
     old_leg = old_goal.market_leg
     was_capped_at_market_leg = old_leg is not None and old_leg.quantity == old_goal.max_quantity
-    is_more_still_open = goal.side == old_goal.side and goal.max_quantity > old_goal.max_quantity
+    is_more_still_open = goal.side == old_goal.side and open_quantity > old_goal.max_quantity
     if was_capped_at_market_leg and is_more_still_open:
         goal.max_quantity = old_goal.max_quantity
         goal.market_leg = old_leg
         return
 
-    # Or the old target had a leg at the market that was flat or on the other side, and so closed the position.
+    # A full exit: the old target had a leg at the market that was flat or on the other side. The sizes of a target's
+    # legs are negative for a short.
     if not (trade and old_goal.target):
         return
     if trade.pending_roll or trade.ended_by:  # a futures roll or another exit already decides what becomes of it
@@ -159,11 +176,11 @@ def _wanted_side(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
 
     # No leg names a side, so the present goal's stays, as long as that goal wants to keep an open position.
     side = instrument.goal.side
-    return side if instrument.goal.max_quantity and keepable_position(instrument, side).quantity else 0
+    return side if instrument.goal.max_quantity and position_unless_closing(instrument, side).quantity else 0
 
 
-def set_levels(goal: Goal, levels: Levels | None) -> None:
-    """Set a new stop or take-profit for the whole wanted position. A level that is left out keeps its value."""
+def merge_levels(goal: Goal, levels: Levels | None) -> None:
+    """Merge a new stop or take-profit into those of the whole wanted position. A level that is left out stays."""
     if levels:
         goal.levels = levels.over(goal.levels)
         goal.pending_levels = levels.over(goal.pending_levels)
@@ -172,7 +189,9 @@ def set_levels(goal: Goal, levels: Levels | None) -> None:
 # The market leg
 
 
-def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: Goal, equity: Decimal) -> None:
+def _set_fraction_market_leg(
+    desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: Goal, equity: Decimal
+) -> None:
     """Give the new goal its market leg, which holds a fraction of a full position.
 
     A target that repeats the old one keeps its market leg. Otherwise the wanted size is compared with that of the open
@@ -191,9 +210,9 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
     if repeats_all_legs:
         goal.market_leg = old_goal.market_leg
         goal.max_quantity = old_goal.max_quantity
-        set_levels(goal, _changed_levels(old_legs[legs.index(leg)].levels, leg.levels))
+        merge_levels(goal, _changed_levels(old_legs[legs.index(leg)].levels, leg.levels))
         return
-    set_levels(goal, leg.levels)
+    merge_levels(goal, leg.levels)
 
     # A change of size below `min_resize_pct` causes no trade.
     wanted_size = abs(leg.size)
@@ -202,8 +221,9 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old_goal: 
     repeats_size = is_comparable and old_leg is not None and abs(old_leg.size - wanted_size) < SIZE_TOLERANCE
 
     # A changed size is that share of the present equity, whatever the position was bought for. So the position is
-    # revalued. If prices have already brought it near the wanted size, it counts as that size.
-    open_size, open_quantity = keepable_position(instrument, goal.side)
+    # revalued. If prices have already brought it near the wanted size, it is recorded as that size from now on.
+    # `open_size` stays as measured, and the comparisons below allow for the same `min_change`.
+    open_size, open_quantity = position_unless_closing(instrument, goal.side)
     asks_for_other_size = not repeats_size and abs(wanted_size - open_size) >= min_change
     if instrument.trade and open_quantity and asks_for_other_size:
         open_size = present_size(desk, instrument, equity)
@@ -245,13 +265,13 @@ def _changed_levels(old_levels: Levels | None, levels: Levels | None) -> Levels 
     return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(old_levels, name)})
 
 
-def _hold_weight(
+def _set_weight_market_leg(
     desk: Desk, instrument: InstrumentState, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float
 ) -> None:
     """Give the new goal its market leg, which holds a share of equity, give or take `tolerance_pct` of equity."""
     goal = instrument.goal
     goal.market_leg = SizedLeg(goal.side, weight, levels=leg.levels)
-    set_levels(goal, leg.levels)
+    merge_levels(goal, leg.levels)
 
     # A new goal starts with the open position on its side as its maximum. Without one, the sizer does the rest.
     open_quantity = goal.max_quantity
@@ -299,12 +319,12 @@ def _keep_working_entry(instrument: InstrumentState, old_leg: SizedLeg | None) -
 def rescale(instrument: InstrumentState, received: ReceivedTarget, scale: float) -> None:
     """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
     goal = instrument.goal
-    received.scale = scale
+    received.weight_scale = scale
     if goal.unit == "weight" and goal.market_leg and not goal.market_leg.is_approved and received.target.legs:
         goal.market_leg.size = abs(received.target.legs[0].size) * scale
 
 
-def resize_delayed_reduction(desk: Desk, instrument: InstrumentState) -> None:
+def resize_unsent_reduction(desk: Desk, instrument: InstrumentState) -> None:
     """Recompute how much to close to reach a target weight, if prices have moved before the whole exit was sent."""
     goal = instrument.goal
     quantity = instrument.position_on(goal.side)
@@ -338,7 +358,7 @@ def quantity_after_reduction(instrument: InstrumentState, size: float) -> Decima
     Neither what is closed nor what is kept may be below the venue's minimum order. If that leaves nothing to close,
     the whole quantity is kept.
     """
-    open_size, quantity = keepable_position(instrument, instrument.goal.side)
+    open_size, quantity = position_unless_closing(instrument, instrument.goal.side)
     if not size:
         return ZERO
     if size >= open_size:
@@ -366,7 +386,7 @@ def _add_resting_legs(instrument: InstrumentState, legs: list[Leg], old_goal: Go
     other side, and an entry that the market leg covers, have nothing to trade and are left out.
     """
     goal = instrument.goal
-    open_size, open_quantity = keepable_position(instrument, goal.side)
+    open_size, open_quantity = position_unless_closing(instrument, goal.side)
 
     # The resting legs build on the size that the position has once the market leg has traded.
     market_size = goal.market_leg.size if goal.market_leg else 0.0
@@ -380,7 +400,7 @@ def _add_resting_legs(instrument: InstrumentState, legs: list[Leg], old_goal: Go
         # A leg's levels begin with its fill. They apply at once if the position is already there, or is to be closed.
         is_reached = abs(sized.size - open_size) < SIZE_TOLERANCE or _is_filling(instrument, sized)
         if is_on_goals_side and (is_reached or not sized.size):
-            set_levels(goal, leg.levels)
+            merge_levels(goal, leg.levels)
 
         is_exit = leg.reduces or not leg.size
         if is_exit:
@@ -392,26 +412,28 @@ def _add_resting_legs(instrument: InstrumentState, legs: list[Leg], old_goal: Go
             goal.filled_entries.append(sized)
     goal.resting_entries.sort(key=_SIZE)
     goal.scale_outs.sort(key=_SIZE, reverse=True)
-    _inherit_stop_entry_levels(goal, old_goal)
+    _keep_levels_of_moved_stop_entries(goal, old_goal)
 
     # The first entry of a new position opens with all levels that were named so far.
     starts_flat = not (open_quantity or goal.market_leg)
     if starts_flat and goal.side and goal.resting_entries:
         first_entry = goal.resting_entries[0]
-        set_levels(goal, first_entry.levels)
+        merge_levels(goal, first_entry.levels)
         first_entry.levels = goal.levels
 
-    _keep_approved_quantities(goal, old_goal)
-    size_scale_outs(instrument)
+    _keep_approved_sizing(goal, old_goal)
+    recompute_scale_out_quantities(instrument)
 
 
 def _rounded_leg(leg: Leg, goal_side: int, tick: Decimal | None) -> SizedLeg:
     """Return a target's resting leg as a goal's leg: with its side, and its prices on ticks away from the market."""
     side = sign(leg.size) or goal_side  # an exit to flat has no sign
 
-    # An exit's order goes against the side of its position. A buy limit is rounded down, and a buy trigger up.
+    # An exit's order goes against the side of its position. A buy limit is rounded down, and a sell limit up.
     order_side = -side if leg.reduces or not leg.size else side
     limit = level_on_tick(exact(leg.limit), tick, -order_side) if leg.limit else None
+
+    # Only an entry can have a trigger, so its order is on `side`. A buy trigger is rounded up.
     trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
     return SizedLeg(side, abs(leg.size), limit, trigger, leg.levels)
 
@@ -422,7 +444,7 @@ def _is_filling(instrument: InstrumentState, leg: SizedLeg) -> bool:
     return any(order.has_filled and order.params.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
 
 
-def _inherit_stop_entry_levels(goal: Goal, old_goal: Goal) -> None:
+def _keep_levels_of_moved_stop_entries(goal: Goal, old_goal: Goal) -> None:
     """Keep the stop and take-profit of a stop entry if the strategy moves its trigger without naming them again."""
     for side in 1, -1:
         if side in (goal.side, old_goal.side):  # the goal itself remembers the levels of its side
@@ -433,8 +455,13 @@ def _inherit_stop_entry_levels(goal: Goal, old_goal: Goal) -> None:
             new_leg.levels = new_leg.levels.over(old_leg.levels) if new_leg.levels else old_leg.levels
 
 
-def _keep_approved_quantities(goal: Goal, old_goal: Goal) -> None:
-    """Let a resting entry that a new target repeats keep its quantity, so that its order keeps its queue priority."""
+def _keep_approved_sizing(goal: Goal, old_goal: Goal) -> None:
+    """Copy all results of sizing to each resting entry that a new target repeats, if risk had approved it.
+
+    Its order then stays as it is, and keeps its queue priority. A leg's `levels` are what the target requests. Sizing
+    has derived the rest: the quantity, the expected fill price, the actual stop and take-profit, and the factor by
+    which the vote has scaled the entry.
+    """
     approved_legs = {leg.key: leg for leg in old_goal.resting_entries if leg.is_approved}
     for leg in goal.resting_entries:
         old_leg = approved_legs.get(leg.key)
@@ -447,7 +474,7 @@ def _keep_approved_quantities(goal: Goal, old_goal: Goal) -> None:
             leg.vote_factor = old_leg.vote_factor
 
 
-def size_scale_outs(instrument: InstrumentState) -> None:
+def recompute_scale_out_quantities(instrument: InstrumentState) -> None:
     """Compute how much of the position is to remain after each of its partial limit exits."""
     for leg in instrument.goal.scale_outs:
         leg.quantity = quantity_after_reduction(instrument, leg.size)

@@ -53,12 +53,14 @@ def queue_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarg
         return received
     queue = []
     for timing, leg in sorted(timed_legs, key=lambda timing_and_leg: timing_and_leg[0].at):
-        queue.append(replace(received, target=replace(received.target, legs=(leg,)), timing=timing))
+        queue.append(replace(received, target=replace(received.target, legs=(leg,)), scheduled_auction=timing))
 
     # A target that changes only the stop or the take-profit applies at once, because a tighter stop must not wait.
+    # Nothing is queued: the previous target already wants this size. Its auction is kept, so that an order which still
+    # waits for that auction goes on waiting.
     previous = instrument.signal.latest_target
     if len(legs) == 1 and previous and _changes_only_levels(previous, received):
-        return replace(queue[0], timing=previous.timing)
+        return replace(queue[0], scheduled_auction=previous.scheduled_auction)
 
     _set_queue(desk, instrument, queue)
     agenda.mark_dirty(desk, instrument)
@@ -81,7 +83,7 @@ def _wants_less(queued: ReceivedTarget, previous: ReceivedTarget) -> bool:
 
     # Multiplied by the previous side, a size on the other side is negative, and so counts as less. `scale` is the
     # factor by which risk has shrunk a portfolio's weights to fit its limits.
-    return previous.side * target_size(queued) * queued.scale < previous_size * previous.scale
+    return previous.side * target_size(queued) * queued.weight_scale < previous_size * previous.weight_scale
 
 
 def _changes_only_levels(previous: ReceivedTarget, received: ReceivedTarget) -> bool:
@@ -109,12 +111,12 @@ def requeue_missed_entry(desk: Desk, instrument: InstrumentState) -> None:
         return
 
     latest = instrument.signal.latest_target
-    has_auction_passed = goal.timing is not None and goal.timing.at < desk.now
+    has_auction_passed = goal.scheduled_auction is not None and goal.scheduled_auction.at < desk.now
     is_unfilled = goal.market_leg is not None and goal.market_leg.quantity > instrument.position_with_entries(goal.side)
     if latest and latest.target.legs and has_auction_passed and is_unfilled:
         # A copy waits for the next auction. Until then, the target in force enters nothing.
         timing = _next_auction(instrument, auction, desk.bar_s, desk.now)
-        _set_queue(desk, instrument, [replace(latest, timing=timing, is_superseded=False)])
+        _set_queue(desk, instrument, [replace(latest, scheduled_auction=timing, is_superseded=False)])
         latest.is_superseded = True
 
 
@@ -152,8 +154,8 @@ def pop_due_target(desk: Desk, instrument: InstrumentState) -> ReceivedTarget | 
 
     # A target is due a while before its auction, so that its orders reach the venue in time.
     first, *later = queue
-    if first.timing:
-        due_at = first.timing.at - ADVANCE_NS
+    if first.scheduled_auction:  # always true of a queued target; this rules out None for the type checker
+        due_at = first.scheduled_auction.at - ADVANCE_NS
         if desk.now < due_at:
             agenda.set_timer(desk, due_at, instrument)
             return None
@@ -161,7 +163,7 @@ def pop_due_target(desk: Desk, instrument: InstrumentState) -> ReceivedTarget | 
     return first
 
 
-def drop_side(desk: Desk, instrument: InstrumentState, side: int) -> None:
+def drop_queued_targets(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """Drop the targets on this side that wait for an auction, so that they cannot reopen a position that has ended."""
     queue = desk.auction_targets.get(instrument.primary.name, ())
     _set_queue(desk, instrument, [queued for queued in queue if target_size(queued) * side <= 0.0])
@@ -200,16 +202,18 @@ def _set_queue(desk: Desk, instrument: InstrumentState, queue: list[ReceivedTarg
 # Orders
 
 
-def _must_close_now(desk: Desk, instrument: InstrumentState) -> bool:
+def _is_exit_forced(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a position must be closed now, and cannot wait for an auction."""
     return bool((instrument.trade and instrument.trade.ended_by) or desk.restriction_on(instrument, "close"))
 
 
 def warn_of_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRequested) -> None:
     """Warn if an order was meant for the closing auction, but will only be placed at the next open."""
-    timing = instrument.goal.timing
+    timing = instrument.goal.scheduled_auction
     calendar = instrument.calendar
-    if not (timing and timing.auction == "close" and calendar) or _must_close_now(desk, instrument):
+    if not (timing and timing.auction == "close" and calendar):
+        return
+    if _is_exit_forced(desk, instrument):  # such an exit, as after a stop, was never meant for the auction
         return
 
     # `place_from` is the earliest time at which the executor sends the order to the venue.
@@ -221,8 +225,9 @@ def warn_of_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRe
 
 def when_to_place(desk: Desk, instrument: InstrumentState) -> tuple[int, Auction | None]:
     """Return the time until which a new order waits (0 if it need not), and the auction that it waits for, if any."""
-    timing = instrument.goal.timing
-    if timing and desk.now <= timing.at and not _must_close_now(desk, instrument):
+    # An order waits for its goal's auction while that is still ahead, unless a stop or a restriction forces an exit.
+    timing = instrument.goal.scheduled_auction
+    if timing and desk.now <= timing.at and not _is_exit_forced(desk, instrument):
         return timing.at, timing.auction
 
     # Any other order waits for the market to open. With `same_close`, it is sent at once even after the close.

@@ -7,8 +7,8 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.adoption import size_scale_outs
-from quorum.agents.goals.sizer import keepable_position, whole_lots
+from quorum.agents.goals.adoption import recompute_scale_out_quantities
+from quorum.agents.goals.sizer import position_unless_closing, whole_lots
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Goal, PendingRoll, PriceLevel, SizedLeg, Trade
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
@@ -113,8 +113,10 @@ def begin_roll(instrument: InstrumentState) -> None:
 
 def roll_spread(expiring: InstrumentState, successor: InstrumentState) -> float:
     """Return the next futures contract's price minus the expiring one's, from simultaneous prices if there are any."""
-    if expiring.market.spread is not None:
-        return expiring.market.spread
+    # A future's `spread` is that difference, and not the one between bid and ask.
+    simultaneous_calendar_spread = expiring.market.spread
+    if simultaneous_calendar_spread is not None:
+        return simultaneous_calendar_spread
     if expiring.market.price and successor.market.price:
         return successor.market.price - expiring.market.price
     return 0.0
@@ -127,7 +129,7 @@ def finish_roll(desk: Desk, expiring: InstrumentState, successor: InstrumentStat
 
     # The next contract enters what was kept in the old one, as a quantity that is already approved.
     goal = expiring.goal
-    size, quantity = keepable_position(expiring, goal.side)
+    size, quantity = position_unless_closing(expiring, goal.side)
     quantity = min(quantity, goal.max_quantity)
     is_covered_by_market_leg = goal.market_leg is not None and goal.market_leg.quantity >= quantity
     if quantity and not is_covered_by_market_leg:
@@ -192,7 +194,7 @@ def _convert_instrument(
 
     if instrument.trade:
         _convert_trade(instrument.trade, convert_price, convert_quantity)
-    size_scale_outs(instrument)
+    recompute_scale_out_quantities(instrument)
 
 
 def _converted_float(value: float | None, convert: Conversion) -> float | None:
@@ -244,7 +246,7 @@ def _convert_trade(trade: Trade, convert_price: Conversion, convert_quantity: Co
     """Convert the prices and the quantity of an open round trip, for a split or a roll. Missing levels stay None."""
     trade.stop = trade.stop and convert_price(trade.stop)
     trade.requested_stop = trade.requested_stop and convert_price(trade.requested_stop)
-    trade.widest_stop = trade.widest_stop and convert_price(trade.widest_stop)
+    trade.widest_allowed_stop = trade.widest_allowed_stop and convert_price(trade.widest_allowed_stop)
     trade.stops_by_entry = {order_id: convert_price(stop) for order_id, stop in trade.stops_by_entry.items()}
     trade.take_profit = trade.take_profit and convert_price(trade.take_profit)
     trade.best_price = _converted_float(trade.best_price, convert_price)

@@ -16,7 +16,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals import following
 from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
-from quorum.agents.goals.progress import give_up
+from quorum.agents.goals.progress import close_and_lock_side
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import ExitState, Trade
@@ -61,22 +61,23 @@ def apply_exit_rules(desk: Desk, instrument: InstrumentState) -> None:
 
     # The stop follows the best price since the last decision, even if the price has fallen back since.
     current = _position_view(desk.book, instrument, trade, exit_state, desk.now)
-    best_price = following.best_price(desk.book.exits, instrument, trade)
+    best_price = following.best_price_since_trailing(desk.book.exits, instrument, trade)
     if best_price is not None:
         signed_best_price = trade.side * exact(best_price) or exit_state.first_price  # a price of 0 counts as none
         at_best_price = current._replace(price=signed_best_price)
         current = current._replace(stop=_tighten_stop(desk, trade, at_best_price))
 
-    # A rule closes the position only at the last price. Without one, NaN reaches no level, and only the time counts.
+    # A rule's request, or move, closes the position only at the last price. Without one, NaN reaches no level, and
+    # only the time counts.
     last_price = following.last_price(desk.book.exits, instrument, trade)
     signed_price = nan if last_price is None else trade.side * last_price
     for move in reversed(_requested_moves(desk, current)):  # the last rule wins a tie
-        if isinstance(move, Close) and (signed_price >= float(move.at_or_above) or move.due <= desk.now):
+        if isinstance(move, Close) and (signed_price >= float(move.at_or_above) or move.due_at <= desk.now):
             exit_state.exit_kind = _checked_kind(move)
             exit_state.reason = move.reason
-            give_up(desk, instrument, exit_state.side, "exit")
+            close_and_lock_side(desk, instrument, exit_state.side, why="exit")
             return
-    _watch_next_move(desk, instrument, _position_view(desk.book, instrument, trade, exit_state, desk.now))
+    _schedule_next_rule_check(desk, instrument, _position_view(desk.book, instrument, trade, exit_state, desk.now))
 
 
 def _tighten_stop(desk: Desk, trade: Trade, view: OpenPosition) -> Decimal:
@@ -90,8 +91,10 @@ def _tighten_stop(desk: Desk, trade: Trade, view: OpenPosition) -> Decimal:
         if isinstance(move, Tighten) and float(view.price) >= float(move.at_or_above) and move.stop > stop:
             if trade.side < 0 and move.stop > ZERO:
                 raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
-            trade.widest_stop = plain(abs(move.stop))
-            trade.widest_stop_kind = _checked_kind(move)
+
+            # The stop in force follows this bound, and no later target may loosen it again.
+            trade.widest_allowed_stop = plain(abs(move.stop))
+            trade.widest_allowed_stop_kind = _checked_kind(move)
             stop = move.stop
     return stop
 
@@ -102,13 +105,13 @@ def _position_view(
     """Build the view of a position that exit rules receive. Its prices are multiplied by the position's side."""
     side = trade.side
     spec = instrument.spec
-    stop = tighter_stop(side, trade.stop, trade.widest_stop)
+    stop = tighter_stop(side, trade.stop, trade.widest_allowed_stop)
     last_price = following.last_price(book.exits, instrument, trade)
 
     # The position breaks even at the exit price that repays the entry and the costs of both orders. For a long, that
     # is: exit * (1 - exit_cost) = entry * (1 + entry_cost). The costs are shares of the price, negated for a short.
     costs = book.venue.at(instrument.name)
-    first_price = float(exit_state.first_price)
+    first_price = float(exit_state.first_price)  # the first fill's price, already multiplied by the side
     entry_cost = side * exact(min(costs.in_bps(spec, first_price, side), MAX_COST_BPS)) / BPS_PER_UNIT
     exit_cost = side * exact(min(costs.in_bps(spec, first_price, -side), MAX_COST_BPS)) / BPS_PER_UNIT
     break_even = side * instrument.entry_price() * (1 + entry_cost) / (1 - exit_cost)
@@ -118,7 +121,7 @@ def _position_view(
         instrument=spec.at(now),
         price=side * exact(last_price) if last_price else exit_state.first_price,
         break_even=break_even,
-        stop=side * stop if stop else ANY_PRICE,
+        stop=side * stop if stop else ANY_PRICE,  # minus infinity, so that any stop is tighter
         settings=book.exits,
         now=now,
         clock=instrument.clock,
@@ -133,9 +136,9 @@ def _requested_moves(desk: Desk, view: OpenPosition) -> list[Move]:
     return moves
 
 
-def _watch_next_move(desk: Desk, instrument: InstrumentState, view: OpenPosition) -> None:
+def _schedule_next_rule_check(desk: Desk, instrument: InstrumentState, view: OpenPosition) -> None:
     """Ask for a decision at the nearest price, and at the earliest time, at which an exit rule will act."""
-    moves = _requested_moves(desk, view)
+    moves = _requested_moves(desk, view)  # the rules' requests to tighten the stop or to close
 
     # Prices can be skipped only if every rule names its prices in advance, and the ATR that they rest on is known.
     # Otherwise every price counts. The rules' prices are multiplied by the side, so the lowest is reached first.
@@ -143,9 +146,9 @@ def _watch_next_move(desk: Desk, instrument: InstrumentState, view: OpenPosition
     signed_level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
     just_before = nextafter(signed_level, -inf)  # the level itself must cause a decision too
     side = view.position.side
-    following.watch_gain(desk.book.exits, instrument, side, side * just_before)
+    following.decide_when_price_passes(desk.book.exits, instrument, side, side * just_before)
 
-    close_times = (move.due for move in moves if isinstance(move, Close))
+    close_times = (move.due_at for move in moves if isinstance(move, Close))
     agenda.set_timer(desk, min(close_times, default=NEVER), instrument)
 
 

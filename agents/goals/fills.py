@@ -3,9 +3,15 @@
 from decimal import Decimal
 
 from quorum.agents.desk import Desk
-from quorum.agents.goals.adoption import set_levels, size_scale_outs
+from quorum.agents.goals.adoption import merge_levels, recompute_scale_out_quantities
 from quorum.agents.goals.levels import atr_distance, tighter_stop
-from quorum.agents.goals.progress import change_side, give_up, give_up_all, on_adjustment, reset_entry_sizes
+from quorum.agents.goals.progress import (
+    change_side,
+    close_and_lock_both_sides,
+    close_and_lock_side,
+    on_adjustment,
+    reset_entry_sizes,
+)
 from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
@@ -30,6 +36,7 @@ def on_fill(
         # Someone else has closed some of the position. The rest stays, with its stop.
         on_adjustment(desk, instrument, position_before)
     elif has_reduced:
+        # A round trip that is already being closed for good keeps the first reason for that, and needs no new size.
         if instrument.trade and not instrument.trade.ended_by:
             _on_reduced(desk, instrument, instrument.trade, reduced_side, order, abs(position_before))
 
@@ -39,7 +46,8 @@ def on_fill(
         if not (instrument.position_on(reduced_side) or is_rolling):
             _on_closed(desk, instrument, reduced_side)
 
-    # One fill can close a position and open the opposite one.
+    # Lots are stored under the id of their entry order, so there is one if this fill has opened or added anything.
+    # That can be so even after a reduction: one fill can close a position and open the opposite one.
     lot = instrument.orders.lots.get(fill.order)
     if lot and lot.quantity:
         _on_increased(desk, instrument, fill, lot, max(position_before * fill_side, ZERO))
@@ -60,13 +68,13 @@ def _on_reduced(
 
     # The round trip ends if it was closed from outside the book, by the strategy, or by a stop or a take-profit.
     if order is None:
-        give_up(desk, instrument, side, "closed")
+        close_and_lock_side(desk, instrument, side, "closed")
         return
-    if _is_abandoned(instrument, trade, order, quantity_before):
-        trade.ended_by = "target"
+    if _has_strategy_left(instrument, trade, order, quantity_before):
+        trade.ended_by = "target"  # the side is not locked, so that the strategy may enter it again
         return
     if order.protects:
-        give_up(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
+        close_and_lock_side(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
         return
 
     is_limit_exit = order.params.limit and order.params.role == "exit"
@@ -82,11 +90,15 @@ def _on_reduced(
         trade.size = wanted_leg.size
     else:
         trade.size *= float(quantity / quantity_before)
-        if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
+
+        # An older exit may have sold more than the newest weight asks for. Sized again, the entry restores the rest.
+        if goal.unit == "weight":
             reset_entry_sizes(instrument)
 
 
-def _is_abandoned(instrument: InstrumentState, trade: Trade, filled_order: Order, quantity_before: Decimal) -> bool:
+def _has_strategy_left(
+    instrument: InstrumentState, trade: Trade, filled_order: Order, quantity_before: Decimal
+) -> bool:
     """Return whether the strategy has left a position that `filled_order` has just reduced, so that all of it closes.
 
     That holds even if the strategy has come back before its exit could be canceled. The new signal then gets a new
@@ -115,21 +127,22 @@ def _on_scaled_out(
     goal = instrument.goal
     quantity = instrument.position_on(trade.side)
     if not quantity:
-        give_up(desk, instrument, trade.side, "limit exit")
+        close_and_lock_side(desk, instrument, trade.side, "limit exit")
         return
     trade.size *= float(quantity / quantity_before)
 
     # A scale-out may name a new stop and take-profit for the rest of the position. They apply once its order has
-    # filled, even if a later entry has kept the position above the scale-out's quantity.
+    # filled, even if a later entry has kept the position above the scale-out's quantity, so that the next loop misses
+    # it. Merging the same levels twice does no harm.
     for leg in goal.scale_outs:
         if leg.limit == order.params.limit and not order.open_quantity:
-            set_levels(goal, leg.levels)
+            merge_levels(goal, leg.levels)
 
     # A scale-out's quantity is the position that remains after it. Each one that the position has fallen to is done.
     completed = [leg for leg in goal.scale_outs if quantity <= leg.quantity < quantity_before]
     for leg in completed:
         goal.scale_outs.remove(leg)
-        set_levels(goal, leg.levels)
+        merge_levels(goal, leg.levels)
         if leg.quantity == quantity:
             trade.size = leg.size
 
@@ -153,17 +166,17 @@ def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
     goal = instrument.goal
     goal.resting_entries = sorted([*goal.filled_entries, *goal.resting_entries], key=lambda leg: leg.size)
     goal.filled_entries = []
-    if goal.side != side:
+    if goal.side != side:  # a new target, a stop or the like has already taken the goal off this side
         return
 
     if goal.is_manual or not goal.entries:
         # A manual trade is never entered again, and a goal without entries cannot be.
-        give_up(desk, instrument, side, "closed")
+        close_and_lock_side(desk, instrument, side, "closed")
     elif all(leg.side != side for leg in goal.entries):
         # Its only entries were to reverse the position, and nothing is left to reverse.
-        give_up_all(desk, instrument, "closed")
+        close_and_lock_both_sides(desk, instrument, "closed")
     else:
-        # A restriction has closed it, so it is entered afresh once that is lifted.
+        # The goal still wants this side, as when a restriction or a vote has closed it. It enters afresh when allowed.
         reset_entry_sizes(instrument)
 
 
@@ -198,8 +211,8 @@ def _on_increased(
         trade = _open_trade(desk, instrument, fill, lot, filled_leg)
         instrument.trade = trade
     elif trade.pending_roll and not quantity_before:
-        # The offset lets the round trip keep its entry price from before the roll. Its size is counted anew below.
-        trade.entry_offset = trade.pending_roll.entry_price - fill.price
+        # The adjustment lets the round trip keep its entry price from before the roll. Its size is counted anew below.
+        trade.roll_price_adjustment = trade.pending_roll.entry_price - fill.price
         trade.pending_roll = None
         trade.size = 0.0
     else:
@@ -242,11 +255,11 @@ def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot:
 
     # A stop that comes from trailing, the settings or a vote is a bound that no later target may widen.
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
-        trade.widest_stop = _widest_stop(desk.book, instrument, trade, fill.price, desk.now)
+        trade.widest_allowed_stop = _widest_allowed_stop(desk.book, instrument, trade, fill.price, desk.now)
     return trade
 
 
-def _widest_stop(
+def _widest_allowed_stop(
     book: Book, instrument: InstrumentState, trade: Trade, fill_price: Decimal, now: int
 ) -> Decimal | None:
     """Return the price beyond which no later target may move a new position's stop, or None if there is no such bound.
@@ -292,8 +305,9 @@ def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, s
         trade.stops_by_entry[fill.order] = stop
 
     # The gain in earlier futures contracts belongs only to the share of the position that came from them.
+    # Without any add, this fill only continues the roll's entry, and so all of the position came from them.
     if trade.add_count:
-        trade.entry_offset *= exact(share_before)
+        trade.roll_price_adjustment *= exact(share_before)
 
 
 def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg], quantity_before: Decimal) -> None:
@@ -314,9 +328,9 @@ def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg]
         # The stop and take-profit of a resting leg apply from its fill on. Those of the market leg apply already, but
         # after an add its percentages are set again, so that they count from the new average price.
         if leg is not goal.market_leg:
-            set_levels(goal, leg.levels)
+            merge_levels(goal, leg.levels)
         elif leg.levels and trade.add_count:
-            set_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
+            merge_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
 
         # A leg that has partly filled adds its size pro rata.
         if quantity < leg.quantity:
@@ -324,7 +338,7 @@ def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg]
             trade.size += (leg.size - trade.size) * filled_share
             break
         trade.size = leg.size
-        leg.is_approved = True
+        leg.is_approved = True  # only unapproved legs are sized again, and a filled leg must keep its quantity
         quantity_below = leg.quantity
         if quantity == leg.quantity:
             break
@@ -334,7 +348,7 @@ def _credit_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg]
 
     if goal.resting_entries:
         _retire_reached_entries(goal, trade.side, quantity)
-    size_scale_outs(instrument)
+    recompute_scale_out_quantities(instrument)
 
 
 def _retire_reached_entries(goal: Goal, side: int, position_quantity: Decimal) -> None:

@@ -37,14 +37,14 @@ def last_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade
     return price if priced_at >= trade.opened_at and priced_at > split_at else None
 
 
-def best_price(settings: ExitSettings, instrument: InstrumentState, trade: Trade) -> float | None:
+def best_price_since_trailing(settings: ExitSettings, instrument: InstrumentState, trade: Trade) -> float | None:
     """Return the most favorable price since the trailing stop was last updated, or None if there has been none."""
     return _better_price(trade.side, trade.best_price, last_price(settings, instrument, trade))
 
 
 def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Update `trade.best_price` from the latest market event, so that a trailing stop cannot miss a favorable price."""
-    trade.best_price = best_price(desk.book.exits, instrument, trade)
+    trade.best_price = best_price_since_trailing(desk.book.exits, instrument, trade)
 
     # If the exits follow ticks but the feed sends a bar, the best tick was the bar's high, or its low for a short.
     latest_event = instrument.market.row
@@ -70,7 +70,7 @@ def _better_price(side: int, one: float | None, other: float | None) -> float | 
     return other if other is not None and side * other > side * one else one
 
 
-def watch_gain(settings: ExitSettings, instrument: InstrumentState, side: int, level: float) -> None:
+def decide_when_price_passes(settings: ExitSettings, instrument: InstrumentState, side: int, level: float) -> None:
     """Ask for a decision, which runs the exit rules, when the price passes `level` in the position's favor."""
     market = instrument.market
     if not follows_ticks(settings) and side * market.price > side * level:

@@ -220,15 +220,16 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
     trade.best_price = None  # trailing has used it, so the record starts again
 
     # No target can widen the stop that the book's settings or trailing have set.
-    stop = tighter_stop(side, trade.requested_stop, trade.widest_stop)
+    stop = tighter_stop(side, trade.requested_stop, trade.widest_allowed_stop)
 
     # If an opposite stop entry would reverse the position, the stop is no farther away than its trigger.
     for leg in goal.resting_entries:
         if leg.side != side:
             stop = tighter_stop(side, stop, leg.trigger)
 
+    # The strategy may have named a stop only on a resting leg, unaware that it begins with that leg's fill.
     if stop is None and (goal.resting_entries or goal.scale_outs):
-        _warn_of_waiting_stop(desk, instrument, trade)
+        _warn_if_stop_awaits_fill(desk, instrument, trade)
     return stop
 
 
@@ -289,7 +290,7 @@ def _trail_stop(book: Book, instrument: InstrumentState, trade: Trade, now: int)
     """Let the stop trail the best price by `trail_pct`, and ask for a decision at the price that would move it next."""
     side = trade.side
     tick = instrument.spec.at(now).tick_size
-    best_price = following.best_price(book.exits, instrument, trade)
+    best_price = following.best_price_since_trailing(book.exits, instrument, trade)
     price = exact(instrument.market.price if best_price is None else best_price)
     stop_ratio = 1 - side * exact(trade.trail_pct) / 100  # a price times this is its stop
 
@@ -298,19 +299,20 @@ def _trail_stop(book: Book, instrument: InstrumentState, trade: Trade, now: int)
     if following.follows_ticks(book.exits):
         min_move = max(min_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
 
-    # The first stop is set at once. Later ones must be at least `min_move` tighter.
-    stop = trade.widest_stop
+    # Trailing tightens the bound beyond which the stop may not lie. The first bound is set at once. Later ones must be
+    # at least `min_move` tighter.
+    stop = trade.widest_allowed_stop
     if not stop or (best_price is not None and side * (price * stop_ratio - stop) >= min_move):
         stop = level_on_tick(price * stop_ratio, tick, -side) or min_move  # `or` only rules out None for the checker
-        trade.widest_stop = stop
-        trade.widest_stop_kind = "trailing_stop"
+        trade.widest_allowed_stop = stop
+        trade.widest_allowed_stop_kind = "trailing_stop"
 
     # The decision comes half a step early, so that the rounding of floats cannot miss the next move.
     next_move_price = float((stop + side * min_move / 2) / stop_ratio)
-    following.watch_gain(book.exits, instrument, side, next_move_price)
+    following.decide_when_price_passes(book.exits, instrument, side, next_move_price)
 
 
-def _warn_of_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+def _warn_if_stop_awaits_fill(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Alert once if a position has no stop because the strategy has put it only on a leg that has not filled yet."""
     if instrument.signal.has_warned_of_waiting_stop:
         return

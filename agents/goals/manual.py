@@ -89,8 +89,10 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     """Let the strategy and the vote enter again without a new signal, although their last trade has ended."""
     signal = instrument.signal
     signal.locked_side = 0
-    signal.is_vote_followed = False
-    instrument.signal_end = SignalEnd(desk.seq)  # it has no side, so it blocks no target
+    signal.has_vote_become_goal = False
+
+    # This records which side the book has last closed and locked, as at a stop. With no side, it blocks no target.
+    instrument.signal_end = SignalEnd(desk.seq)
 
     latest = signal.latest_target
     is_portfolio_weight = latest is not None and latest.unit == "weight"

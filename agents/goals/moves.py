@@ -72,7 +72,7 @@ class OpenPosition(NamedTuple):
         rounded = level_on_tick(venue_price, self.instrument.tick_size, -side) or ZERO
         return side * rounded
 
-    def step(self) -> Decimal:
+    def min_stop_move(self) -> Decimal:
         """Return the smallest price distance by which an exit rule may move the stop, from `exits.min_step_atr`."""
         step = self.atrs(self.settings.min_step_atr)
         return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
@@ -87,7 +87,7 @@ class Tighten(NamedTuple):
 
 
 class Close(NamedTuple):
-    """An exit rule's request to close the position at a price, or at the time `due` in ns.
+    """An exit rule's request to close the position at a price, or at the time `due_at` in ns.
 
     Re-entry needs a new signal.
     """
@@ -95,7 +95,7 @@ class Close(NamedTuple):
     at_or_above: Decimal
     """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
     reason: str
-    due: int = NEVER
+    due_at: int = NEVER
     kind: ExitKind = "early_exit"
 
 
@@ -103,20 +103,23 @@ Move = Tighten | Close
 
 
 def trail_by_atr(current: OpenPosition, atrs: float) -> Iterator[Move]:
-    """Yield a request to let the stop trail the price at a distance in ATRs, once the ATR is measured."""
+    """Yield a request to let the stop trail the price at a distance in ATRs, once the ATR is measured.
+
+    Prices are negated for a short, so the same formulas serve both sides.
+    """
     if current.position.atr:
         distance = current.atrs(atrs)
         # The stop moves once the price has risen far enough to tighten it by at least one step.
-        next_move_price = current.stop + current.step() + distance
-        yield _trail(current, next_move_price, current.price - distance)
+        next_move_price = current.stop + current.min_stop_move() + distance
+        yield _trail(current, at_price=next_move_price, stop=current.price - distance)
 
 
 def trail_by_percent(current: OpenPosition, percent: float) -> Iterator[Move]:
     """Yield a request to let the stop trail the price at a distance in percent."""
     stop_ratio = 1 - current.position.side * exact(percent) / 100  # a price times this is its stop
     # The stop moves once the price has risen far enough to tighten it by at least one step.
-    next_move_price = (current.stop + current.step()) / stop_ratio
-    yield _trail(current, next_move_price, current.price * stop_ratio)
+    next_move_price = (current.stop + current.min_stop_move()) / stop_ratio
+    yield _trail(current, at_price=next_move_price, stop=current.price * stop_ratio)
 
 
 def _trail(current: OpenPosition, at_price: Decimal, stop: Decimal) -> Tighten:
@@ -136,7 +139,7 @@ def break_even_stop(current: OpenPosition, gain_atrs: float) -> Iterator[Move]:
     stop = current.on_tick(current.break_even)
     if stop > current.stop:
         # The price must also be at least one step beyond the new stop, or that would trigger at once.
-        yield Tighten(max(current.after_gain(gain_atrs), stop + current.step()), stop, "break_even_stop")
+        yield Tighten(max(current.after_gain(gain_atrs), stop + current.min_stop_move()), stop, "break_even_stop")
 
 
 def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:

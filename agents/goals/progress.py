@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, styles
-from quorum.agents.goals.adoption import size_scale_outs
+from quorum.agents.goals.adoption import recompute_scale_out_quantities
 from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import EndReason, Goal, SignalEnd, SizedLeg
@@ -38,12 +38,15 @@ _END_REASON_TEXTS: dict[EndReason, str] = {
 # Giving up a side
 
 
-def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
-    """Stop wanting a long or a short position until the strategy's next target. An opposite stop entry stays active."""
+def close_and_lock_side(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
+    """Make the goal flat on this side, and lock the side against new entries until the strategy's next target.
+
+    The next decision sends the exit for whatever is still open. An opposite stop entry stays active.
+    """
     goal = instrument.goal
     is_goals_side = goal.side == side
 
-    # An entry may never have filled if the price had "passed" its stop or take-profit, or if its time ran out.
+    # Alert if the entry never filled, because the price had "passed" its stop or take-profit, or its time ran out.
     if is_goals_side and why in ("passed", "time limit"):
         missed.report_unreached(desk, instrument, _END_REASON_TEXTS[why])
 
@@ -58,7 +61,8 @@ def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) 
         goal.market_leg = None
         goal.filled_entries = []
 
-    # Whatever is still open on this side is closed at the next decision.
+    # Whatever is still open on this side is closed at the next decision, and is not continued in the next futures
+    # contract. If nothing is open, the round trip is over at once.
     trade = instrument.trade
     if trade and trade.side == side:
         trade.ended_by = why
@@ -67,10 +71,10 @@ def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) 
     agenda.mark_dirty(desk, instrument)
 
 
-def give_up_all(desk: Desk, instrument: InstrumentState, why: EndReason) -> None:
+def close_and_lock_both_sides(desk: Desk, instrument: InstrumentState, why: EndReason) -> None:
     """Stop wanting any position, long or short, until the strategy's next target."""
     for side in 1, -1:
-        give_up(desk, instrument, side, why)
+        close_and_lock_side(desk, instrument, side, why)
 
 
 def change_side(goal: Goal, side: int) -> None:
@@ -83,9 +87,12 @@ def change_side(goal: Goal, side: int) -> None:
 
 
 def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) -> None:
-    """Lock out the strategy's long or short signal, as after a stop, so that it does not open the position again."""
+    """Lock out the strategy's long or short signal, as after a stop, so that it does not open the position again.
+
+    The goal must have no resting entries left on this side, so any that remain are on the other side.
+    """
     instrument.signal_end = SignalEnd(desk.seq, side, why, desk.now)
-    auctions.drop_side(desk, instrument, side)
+    auctions.drop_queued_targets(desk, instrument, side)
     latest = instrument.signal.latest_target
     if latest is None:
         return
@@ -101,7 +108,8 @@ def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReaso
 
     # Otherwise the target now counts as flat. The log shows that change of side, except for a portfolio's weights.
     latest.is_locked_out = True
-    if latest.unit == "fraction":
+    is_portfolio_weight = latest.unit == "weight"
+    if not is_portfolio_weight:
         name = instrument.primary.name
         reason = f"the strategy wants flat: {_END_REASON_TEXTS[why]}"
         desk.emit(PositionWanted, name, desk.cause, instrument=name, position=0.0, reason=reason)
@@ -122,9 +130,9 @@ def apply_deadlines(desk: Desk, instrument: InstrumentState) -> None:
     if time_up_at > desk.now:
         agenda.set_timer(desk, time_up_at, instrument)
     elif goal.time_limit_side:
-        give_up(desk, instrument, goal.time_limit_side, "time limit")
+        close_and_lock_side(desk, instrument, goal.time_limit_side, "time limit")
     else:  # the target named no side, as with stop entries in both directions
-        give_up_all(desk, instrument, "time limit")
+        close_and_lock_both_sides(desk, instrument, "time limit")
 
 
 # Entries
@@ -160,7 +168,7 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
     if trade and trade.side != leg.side:
         trade.requested_stop = tighter_stop(trade.side, trade.requested_stop, leg.trigger)
     if not instrument.position_with_entries(leg.side):
-        give_up(desk, instrument, leg.side, why)
+        close_and_lock_side(desk, instrument, leg.side, why)
         return
 
     # The market leg settles for the present position, so that its rest is not ordered again.
@@ -170,7 +178,7 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
     goal.resting_entries = [other for other in goal.resting_entries if other.side != leg.side or other.size < leg.size]
 
 
-def fix_entry_quantity(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) -> None:
+def approve_entry_quantity(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) -> None:
     """Mark an entry leg as approved, with `quantity` as the whole position once it has filled.
 
     A reduced quantity is final. Otherwise each new price could free a little headroom and cause another small order.
@@ -188,13 +196,16 @@ def fix_entry_quantity(instrument: InstrumentState, leg: SizedLeg, quantity: Dec
 
 
 def reset_entry_sizes(instrument: InstrumentState) -> None:
-    """Discard the approved sizes of unfilled entries, so that they are computed again at current prices."""
+    """Discard the approved sizes of unfilled entries, so that they are computed again at current prices.
+
+    An entry that was waiting for the next bar to retry an unfilled limit order may then be sent at once.
+    """
     goal = instrument.goal
     goal.sized_seq = 0
     for leg in (goal.market_leg, *goal.resting_entries):
         if leg and leg.quantity > instrument.position_on(leg.side):
             leg.is_approved = False
-            leg.retry_bar_end_s = 0
+            leg.earliest_retry_bar_end_s = 0
 
 
 def on_entry_end(desk: Desk, instrument: InstrumentState, entry: Order, reason: str) -> None:
@@ -225,17 +236,22 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
     awaits_new_size = entry.has_filled and not leg.is_approved
     is_cut_short = reason in CUT_SHORT and not awaits_new_size
     if is_cut_short and trade and position:
-        fix_entry_quantity(instrument, leg, min(leg.quantity, position))
+        approve_entry_quantity(instrument, leg, min(leg.quantity, position))
         trade.size = leg.size if is_market_leg else max(trade.size, leg.size)
         goal.resting_entries = [other for other in goal.resting_entries if other is not leg]
-        size_scale_outs(instrument)
+        recompute_scale_out_quantities(instrument)
         return
 
     # The price had already passed the stop or take-profit. If nothing is open, the trade is over, as if it had closed
-    # at once. A portfolio's weight, whose unit is not "fraction", is not given up for that.
+    # at once. A portfolio's weight is not given up for that.
     has_passed_level = reason == PASSED and is_ended_by_venue
-    is_signals_market_entry = is_market_leg and goal.unit == "fraction"
-    if has_passed_level and is_signals_market_entry and not instrument.position_with_entries(leg.side):
+    is_portfolio_weight = goal.unit == "weight"
+    if (
+        has_passed_level
+        and is_market_leg
+        and not is_portfolio_weight
+        and not instrument.position_with_entries(leg.side)
+    ):
         drop_leg(desk, instrument, leg, "passed")
         return
 
@@ -249,13 +265,14 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
     # any bar that ends later than the last closed one.
     if is_ended_by_venue and styles.applies_to(desk.book, instrument.goal, leg):
         if entry.has_filled and position:
-            fix_entry_quantity(instrument, leg, min(leg.quantity, position))
+            approve_entry_quantity(instrument, leg, min(leg.quantity, position))
         else:
-            leg.retry_bar_end_s = instrument.market.closed_until + 1
+            leg.earliest_retry_bar_end_s = instrument.market.closed_until + 1
             _reset_leg_size(instrument, leg)
         return
 
-    # The rest is ordered again, at once or after a restriction on entries. Prices will have moved by then.
+    # The rest is ordered again, at once or after a restriction on entries. Prices will have moved by then, so it is
+    # sized anew. Without a restriction, a resting leg is ordered again with the quantity that it has.
     has_unfilled_rest = leg.quantity > position
     if has_unfilled_rest and (is_market_leg or desk.restriction_on(instrument, "stop", "close")):
         _reset_leg_size(instrument, leg)
@@ -278,7 +295,7 @@ def on_adjustment(desk: Desk, instrument: InstrumentState, position_before: Deci
     side = 1 if position_before > ZERO else -1
     goal = instrument.goal
     if not instrument.position_on(side):
-        give_up(desk, instrument, side, "closed")
+        close_and_lock_side(desk, instrument, side, "closed")
     elif goal.side == side:
         # Each leg's quantity is a whole position, so all of them move by the same amount.
         change = instrument.position_on(side) - abs(position_before)
@@ -286,7 +303,7 @@ def on_adjustment(desk: Desk, instrument: InstrumentState, position_before: Deci
         for leg in (goal.market_leg, *goal.resting_entries):
             if leg and leg.side == side:
                 leg.quantity += change
-        size_scale_outs(instrument)
+        recompute_scale_out_quantities(instrument)
 
 
 def on_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
@@ -294,4 +311,4 @@ def on_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
     if instrument.position_with_entries(side):
         instrument.trade = None  # an entry is still working, and its fill starts a new round trip
     else:
-        give_up(desk, instrument, side, "closed")
+        close_and_lock_side(desk, instrument, side, "closed")

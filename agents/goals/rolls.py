@@ -2,7 +2,7 @@
 
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
-from quorum.agents.goals.progress import give_up
+from quorum.agents.goals.progress import close_and_lock_side
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.market.frame import BAR
@@ -21,7 +21,7 @@ def protect_pending_roll(desk: Desk, instrument: InstrumentState, trade: Trade) 
     if max_hold_min:
         time_up_at = instrument.clock.after(trade.opened_at, max_hold_min * NS_PER_MIN)
         if time_up_at <= desk.now:
-            give_up(desk, instrument, side, "time limit")
+            close_and_lock_side(desk, instrument, side, "time limit")
             return
         agenda.set_timer(desk, time_up_at, instrument)
 
@@ -41,6 +41,6 @@ def protect_pending_roll(desk: Desk, instrument: InstrumentState, trade: Trade) 
     prices = values[:4] if kind == BAR else (market.price,)
     signed_prices = [side * price for price in prices]
     if trade.stop and min(signed_prices) <= side * float(trade.stop):
-        give_up(desk, instrument, side, "stop")
+        close_and_lock_side(desk, instrument, side, "stop")
     elif trade.take_profit and max(signed_prices) >= side * float(trade.take_profit):
-        give_up(desk, instrument, side, "take-profit")
+        close_and_lock_side(desk, instrument, side, "take-profit")

@@ -70,7 +70,7 @@ def is_too_small(instrument: InstrumentState, quantity: Decimal, price: Decimal)
     return quantity < spec.lot_size or quantity * abs(price) * spec.multiplier < spec.min_notional
 
 
-def keepable_position(instrument: InstrumentState, side: int) -> Amount:
+def position_unless_closing(instrument: InstrumentState, side: int) -> Amount:
     """Return the size and quantity of the position on this side that a new target may keep.
 
     It is nothing if there is no such position, or if it is being closed for good, as after a stop. During a futures
@@ -87,7 +87,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
 
     For example, half a position whose price has doubled while the cash stood still is 0.667.
     """
-    bought_size, quantity = keepable_position(instrument, instrument.goal.side)
+    bought_size, quantity = position_unless_closing(instrument, instrument.goal.side)
     trade = instrument.trade
     if not (trade and quantity):
         return bought_size
@@ -130,8 +130,8 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
         set_entry_levels(desk.book, instrument, leg, price, desk.now)
 
         # The first leg on a side builds on the open position.
-        position = keepable_position(instrument, leg.side)
-        base_size, base_quantity = base_by_side.get(leg.side, position)
+        position = position_unless_closing(instrument, leg.side)
+        base_size, base_quantity = base_by_side.get(leg.side, position)  # both are pairs of size and quantity
 
         # What rounding takes from this leg goes to the next, so that a ladder reaches its full size.
         rounding_remainder = ZERO
@@ -150,8 +150,8 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Re
                     leg.quantity = position.quantity + whole_lots(instrument, unrounded - position.quantity)
                 rounding_remainder = unrounded - leg.quantity
 
-        # This leg is the base of the next. But resting legs that have filled may have taken the position beyond the
-        # market leg. If the goal keeps all of that position, the next leg builds on it instead.
+        # This leg is the base of the next. But filled resting legs may have made the open position larger than the
+        # market leg. Unless it exceeds `max_quantity` and so will be cut, the next leg builds on that position instead.
         is_position_beyond_leg = leg is goal.market_leg and leg.quantity < base_quantity
         if is_position_beyond_leg and base_quantity <= goal.max_quantity:
             base_by_side[leg.side] = base_size, base_quantity
@@ -213,6 +213,7 @@ def _size_fraction(
 ) -> Decimal | Rejection:
     """Return `base_quantity` plus the fraction of a full position that takes it from `base_size` to the leg's size.
 
+    The base is the position that the leg adds to: the open one, or that after the next smaller leg.
     `unit_value` is the notional of one unit. The leg's `clamps` and `vote_factor` record what has made it smaller.
     """
     leg.clamps = ()
@@ -225,8 +226,8 @@ def _size_fraction(
     if desk.limits.sizing == "risk_per_trade" and base_size and base_quantity:
         full_quantity = min(full_quantity, base_quantity / exact(base_size))
 
-    # The increase starts as one full position. More is leverage, which needs the book's permission and a leg that is
-    # that large in the strategy's own target.
+    # The increase is `added_size` full positions. Above 1 that is leverage, which needs the book's permission and a leg
+    # that is that large in the strategy's target. An `added_size` below 1 is applied in the next step.
     increase = full_quantity
     added_size = max(leg.size - base_size, 0.0)
     target = instrument.goal.target
@@ -234,7 +235,7 @@ def _size_fraction(
         largest_leg = max([1.0, *(abs(target_leg.size) for target_leg in target.legs)])
         increase *= exact(min(added_size, max_target_size(desk.limits), largest_leg))
 
-    # The vote and a fraction below 1 scale the increase down. Each factor is logged with the approval.
+    # The vote and an `added_size` below 1 scale the increase down. Each factor is logged with the approval.
     for name, logged_value, factor in _scalings(desk, instrument, leg.side, added_size):
         notional = increase * unit_value
         leg.clamps += (_clamp(name, logged_value, notional, notional * exact(factor)),)
@@ -351,6 +352,7 @@ def _kelly_notional(
         min_probe /= exact(factor or 1.0)
     probe = max(max_notional * KELLY_PROBE, min_probe)
 
+    # The log shows the probe as a cut from the full order size, with the reason why Kelly's formula gives no more.
     if notional < probe < max_notional:
         clamp = _clamp("kelly_fraction", limits.kelly_fraction, max_notional, probe)
         leg.clamps = (replace(clamp, reason=_why_only_probe(totals, limits)),)

@@ -14,7 +14,7 @@ from quorum.agents.goals import auctions, missed, votes
 from quorum.agents.goals.adoption import closes_at_market, make_goal, with_inherited_levels
 from quorum.agents.goals.levels import tighter_stop
 from quorum.agents.goals.progress import drop_entries
-from quorum.agents.goals.sizer import keepable_position, max_target_size
+from quorum.agents.goals.sizer import max_target_size, position_unless_closing
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import NOT_CURRENT
 from quorum.agents.state.consensus import is_voided
@@ -42,14 +42,16 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
     watermarks = desk.target_watermarks
     if is_from_books_strategy:
         watermarks.answered_seq = event.saw
-    watermarks.epoch = event.epoch
+    watermarks.epoch = event.epoch  # copies of another program with a lower epoch are ignored from now on
     tolerance_pct = event.tolerance_pct or 0.0
     max_age_ns = LATE_BARS * desk.bar_s * NS_PER_S
 
     for target in event.targets:
         instrument = desk.instruments[target.instrument].routed_listing
         watermarks.bar_ends[target.instrument] = event.bar_end
-        usable = _without_ended_side(desk, instrument, event, target)
+
+        # A stop may have filled while the strategy worked out this target, which must not reopen that position.
+        usable = _without_side_closed_meanwhile(desk, instrument, event, target)
         received = ReceivedTarget(usable, event.id, event.unit, scale, tolerance_pct, received_at=desk.now)
 
         # The desk waits for the book's strategy. Another program's target may arrive too late to open anything.
@@ -65,7 +67,9 @@ def forget_epoch(target_watermarks: TargetWatermarks) -> None:
     target_watermarks.epoch = 0
 
 
-def _without_ended_side(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
+def _without_side_closed_meanwhile(
+    desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target
+) -> Target:
     """Return a target without the side that the book has given up unknown to the strategy, and alert if there is one.
 
     For example, a stop has filled while the strategy was working out this target. That must not reopen the position.
@@ -130,16 +134,19 @@ def on_auction(desk: Desk, instrument: InstrumentState) -> None:
 
 def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
     """Store the strategy's target, log a change of side, and make it the goal unless it is overruled."""
+    # A market exit beside other legs is applied first, as a separate target. That takes it out of `received`, so the
+    # rest of this function sees only the other legs.
     legs = received.target.legs
     if len(legs) > 1 and any(map(closes_at_market, legs)):
-        _apply_exit_first(desk, instrument, received, equity)
+        _split_off_and_apply_exit(desk, instrument, received, equity)
 
     size = _wanted_size(instrument, received.target, desk.limits)
     received.side = sign(size)
     previous = instrument.signal.latest_target
     instrument.signal.latest_target = received
 
-    # A change of side is logged, and later events name that as their cause. A target that was stopped out wants flat.
+    # A change of side is logged, and later events name that as their cause. A previous target counts as flat if it is
+    # locked out, which means that the book has closed its side, for example at a stop.
     previous_side = previous.side if previous and not previous.is_locked_out else 0
     is_new_side = previous is None or received.side != previous_side
     is_portfolio_weight = received.unit != "fraction"  # its changes of side are not logged
@@ -163,7 +170,9 @@ def _apply_target(desk: Desk, instrument: InstrumentState, received: ReceivedTar
         received.target = with_inherited_levels(previous.target, received.target)
 
 
-def _apply_exit_first(desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal) -> None:
+def _split_off_and_apply_exit(
+    desk: Desk, instrument: InstrumentState, received: ReceivedTarget, equity: Decimal
+) -> None:
     """Apply a target's market exit as a target of its own, and leave only the other legs in `received`.
 
     An exit beside other legs means two targets in a row: first be flat, and then place those legs.
@@ -182,7 +191,7 @@ def _wanted_size(instrument: InstrumentState, target: Target, limits: RiskSettin
         if not leg.reduces:
             return leg.size
     side = instrument.goal.side
-    return side * min(keepable_position(instrument, side).size, float(max_target_size(limits)))
+    return side * min(position_unless_closing(instrument, side).size, float(max_target_size(limits)))
 
 
 def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
@@ -242,7 +251,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     signal.vote = vote
 
     # As a new signal, it may enter again after a stop.
-    signal.is_vote_followed = False
+    signal.has_vote_become_goal = False
     signal.locked_side = 0
 
     # Its confidence scales the entries. Forgetting when they were last sized makes the next decision size them again.
@@ -289,7 +298,9 @@ def apply_vote(desk: Desk, instrument: InstrumentState) -> None:
 
     # An override lasts as long as its vote. Without a strategy, the position stays until the next vote.
     if vote and vote_overrules(desk.book, instrument, desk.now):
-        if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
+        # The goal may come from an older vote, or the strategy may have taken it back since this vote.
+        is_goal_from_this_vote = instrument.signal.has_vote_become_goal and instrument.goal.source == "vote"
+        if not is_goal_from_this_vote:
             _make_goal_of_vote(desk, instrument, vote)
         if has_strategy:
             agenda.set_timer(desk, instrument.signal.vote_ends_at, instrument)
@@ -323,7 +334,7 @@ def _make_goal_of_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusR
     target = Target(instrument=instrument.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
     received = ReceivedTarget(target, vote.id, received_at=vote.observed_at)
     make_goal(desk, instrument, received, max(valuation.equity(desk), ZERO), "vote")
-    instrument.signal.is_vote_followed = True
+    instrument.signal.has_vote_become_goal = True
 
 
 # A vote on all weights
@@ -375,10 +386,13 @@ def _relabel_weight(instrument: InstrumentState, weight: float, scale: float) ->
     if leg is None or not leg.is_approved or instrument.goal.is_manual:
         return
     leg.size = abs(weight * scale)
+
+    # The stored target gets the weight too, in case it becomes the goal again. Unlike a goal's leg, it has the weight
+    # with its sign and unscaled, and the scale beside it.
     latest = instrument.signal.latest_target
     if latest:
         latest.target = replace(latest.target, legs=(Leg(size=weight),))
-        latest.scale = scale
+        latest.weight_scale = scale
 
 
 def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: float) -> str:

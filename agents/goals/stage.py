@@ -18,7 +18,7 @@ from quorum.agents.state.consensus import voting_setup
 from quorum.agents.state.goals import Trade
 from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.order_states import TOO_SMALL_ALONE
+from quorum.ledger.order_states import TRIGGERED_LOT_TOO_SMALL
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -83,18 +83,20 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order: Order, reason: 
     """Decide what becomes of the unfilled rest of an order that has ended. `reason` is the executor's, for a cancel."""
     if order.params.role == "entry":
         progress.on_entry_end(desk, instrument, order, reason)
-    elif order.protects and reason == TOO_SMALL_ALONE:
+    elif order.protects and reason == TRIGGERED_LOT_TOO_SMALL:
         # A stop or take-profit has triggered, but its lot is below the venue's minimum. An exit closes the position.
-        progress.give_up(desk, instrument, -order.params.side, "stop" if order.params.role == "stop" else "take-profit")
+        progress.close_and_lock_side(
+            desk, instrument, -order.params.side, "stop" if order.params.role == "stop" else "take-profit"
+        )
 
 
 def on_restrictions(desk: Desk, instrument: InstrumentState) -> None:
     """Stop wanting a position that the instrument will never allow again. A passing restriction keeps the goal."""
     is_short = instrument.trade is not None and instrument.trade.side < 0
     if is_short and not instrument.spec.shortable:  # it was opened under earlier settings
-        progress.give_up(desk, instrument, -1, "long only")
+        progress.close_and_lock_side(desk, instrument, -1, "long only")
     if instrument.restrictions and instrument.is_gone:
-        progress.give_up_all(desk, instrument, "gone")
+        progress.close_and_lock_both_sides(desk, instrument, "gone")
 
 
 def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool) -> None:
@@ -118,8 +120,10 @@ def on_decision(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
 
     if desk.exits_in_use and is_up_to_date:
         exits.apply_exit_rules(desk, instrument)
+
+    # A sale down to a portfolio weight may have had to wait. What is to remain then follows the latest prices.
     if instrument.goal.unit == "weight":
-        adoption.resize_delayed_reduction(desk, instrument)
+        adoption.resize_unsent_reduction(desk, instrument)
 
 
 def on_instrument_settings(desk: Desk, instrument: InstrumentState, old_book: Book) -> None:

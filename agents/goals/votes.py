@@ -59,7 +59,7 @@ def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
     return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint)
 
 
-def _needs_support(book: Book) -> bool:
+def _entries_need_agreeing_vote(book: Book) -> bool:
     """Return whether entries need the support of a vote, and not merely the absence of a veto."""
     return book.strategy.mode != "advisory" and not book.votes_on_weights
 
@@ -72,20 +72,22 @@ def vetoes(book: Book, instrument: InstrumentState, side: int, now: int) -> bool
     if SIDES[vote.action] == -side:
         return True
 
-    # With the setting `hold_exits`, HOLD means to be flat.
-    return vote.action == "HOLD" and book.strategy.hold_exits and _needs_support(book)
+    # With the setting `hold_exits`, HOLD means to be flat, but only in a mode in which entries need an agreeing vote.
+    return vote.action == "HOLD" and book.strategy.hold_exits and _entries_need_agreeing_vote(book)
 
 
 def demands_close(book: Book, instrument: InstrumentState, side: int, now: int) -> bool:
     """Return whether the models' vote requires closing the position on this side."""
-    return _needs_support(book) and instrument.goal.unit == "fraction" and vetoes(book, instrument, side, now)
+    return (
+        _entries_need_agreeing_vote(book) and instrument.goal.unit == "fraction" and vetoes(book, instrument, side, now)
+    )
 
 
 def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote permits an entry on this side."""
     # A manual trade and a futures roll need no support in any mode.
     is_rolling = instrument.trade and instrument.trade.pending_roll
-    if not _needs_support(desk.book) or instrument.goal.is_manual or is_rolling:
+    if not _entries_need_agreeing_vote(desk.book) or instrument.goal.is_manual or is_rolling:
         return not vetoes(desk.book, instrument, side, desk.now)
 
     # The vote must be for this side. If the position has ended since, as at a stop, only a new vote may reopen it.
@@ -185,15 +187,18 @@ def expected_weights(desk: Desk) -> dict[str, float]:
 def _expected_weight(desk: Desk, name: str, instrument: InstrumentState, equity: float) -> float | None:
     """Return an instrument's signed share of `equity` once its rebalance is done; None if it has and wants nothing."""
     goal = instrument.goal
+
+    # A restriction blocks entries if its response is to "stop" entering or to "close" positions.
     is_entry_blocked = desk.restriction_on(instrument, "stop", "close") or has_rejected_entry(instrument)
     entry = None if is_entry_blocked else goal.market_leg
 
-    # A weight that waits for an auction, or has no approved quantity yet, counts as it was requested.
+    # A weight that waits for an auction, or has no approved quantity yet, counts as it was requested, times the
+    # scale by which risk has fitted all weights to the limits.
     auction_targets = desk.auction_targets.get(name)
     if auction_targets and not is_entry_blocked:
         newest = auction_targets[-1]
         if not newest.only_reduces:
-            return newest.target.legs[0].size * newest.scale
+            return newest.target.legs[0].size * newest.weight_scale
     if entry and not entry.is_approved:
         return goal.side * entry.size
 

@@ -117,6 +117,6 @@ def _exit_kind(trade: Trade | None, role: OrderRole, level: PriceLevel) -> ExitK
         return "rule_take_profit"
 
     # The book's settings, such as a trailing stop, keep a stop of their own, which the strategy cannot widen.
-    if trade and level.price == trade.widest_stop:
-        return trade.widest_stop_kind
+    if trade and level.price == trade.widest_allowed_stop:
+        return trade.widest_allowed_stop_kind
     return "rule_stop"

@@ -39,7 +39,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     desk.events.pop()
 
     # A target that was meant for an auction may have come too late for it.
-    intended_auction = instrument.goal.timing
+    intended_auction = instrument.goal.scheduled_auction
     if intended_auction:
         auctions.warn_of_missed_close(desk, instrument, request)
 
@@ -133,7 +133,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
     )
 
     # A target that was meant for an auction may have come too late for it.
-    intended_auction = instrument.goal.timing
+    intended_auction = instrument.goal.scheduled_auction
     if intended_auction:
         auctions.warn_of_missed_close(desk, instrument, request)
 

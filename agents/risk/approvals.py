@@ -14,7 +14,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import level_price
 from quorum.agents.goals.progress import drop_leg
-from quorum.agents.goals.sizer import is_too_small, keepable_position
+from quorum.agents.goals.sizer import is_too_small, position_unless_closing
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
@@ -145,7 +145,7 @@ def poll_risk_file_about_stop(
     """
     # A request about a stop is stored like one about an entry of no size, with the stop as its trigger.
     leg_key = LegKey(side, size=0.0, limit=None, trigger=stop)
-    quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
+    quantity = max(position_unless_closing(instrument, side).quantity, instrument.position_with_entries(side))
     notional = float(quantity * valuation.unit_value(desk, instrument, entry_price))
 
     check = _approval_for(instrument.pending_approvals.risk_file_checks, leg_key)

@@ -11,7 +11,7 @@ from math import fsum
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.sizer import keepable_position
+from quorum.agents.goals.sizer import position_unless_closing
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.ledger.money import ZERO, exact
@@ -64,7 +64,7 @@ def _wanted_long_weight(desk: Desk, instrument: InstrumentState) -> float:
 
     # A long goal with only limit or stop entries may also keep the long position that the book already has.
     if goal.side > 0 and goal.market_leg is None:
-        sizes.append(keepable_position(instrument, side=1).size)
+        sizes.append(position_unless_closing(instrument, side=1).size)
     size = max(sizes, default=0.0)
 
     # Any size but a weight is a fraction of a full position, which is `order_pct` percent of equity.

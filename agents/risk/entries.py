@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.agents.goals.progress import fix_entry_quantity
+from quorum.agents.goals.progress import approve_entry_quantity
 from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
@@ -251,7 +251,7 @@ def _approve(headroom: Headroom, entry: OrderIntent, size: ApprovedSize, allocat
     # The goal settles for a final size, so that what was cut is not ordered later. A leg's quantity is the whole
     # position, so it shrinks by the cut.
     if size.is_final:
-        fix_entry_quantity(instrument, entry.leg, entry.leg.quantity - entry.quantity + size.quantity)
+        approve_entry_quantity(instrument, entry.leg, entry.leg.quantity - entry.quantity + size.quantity)
     return decisions.approve_entry(headroom.desk, entry, size)
 
 

@@ -7,7 +7,7 @@ from typing import Literal
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import rescale
-from quorum.agents.goals.sizer import keepable_position, loss_at_stop
+from quorum.agents.goals.sizer import loss_at_stop, position_unless_closing
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import RETRY_S, Rejection
 from quorum.agents.risk import decisions
@@ -105,7 +105,7 @@ def _wide_stop_rejection(
             return too_wide
 
         # The stop covers the position with its working entries, or during a futures roll all that is being rolled.
-        quantity = max(keepable_position(instrument, side).quantity, instrument.position_with_entries(side))
+        quantity = max(position_unless_closing(instrument, side).quantity, instrument.position_with_entries(side))
         loss_if_stopped = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
         if loss_if_stopped * 100 > valuation.equity(desk) * max_risk_pct:
             return too_wide

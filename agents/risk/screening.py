@@ -8,7 +8,7 @@ from msgspec import Struct
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import styles
-from quorum.agents.goals.progress import fix_entry_quantity
+from quorum.agents.goals.progress import approve_entry_quantity
 from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
@@ -100,7 +100,7 @@ def check_entries(
 
         # A leg whose limit order has ended unfilled is priced again with the next bar.
         last_bar_end_s = instrument.market.closed_until
-        awaits_next_bar = last_bar_end_s < entry.leg.retry_bar_end_s
+        awaits_next_bar = last_bar_end_s < entry.leg.earliest_retry_bar_end_s
         if awaits_next_bar:
             instrument.watch_next_close()
             blocked_sides.append(side)
@@ -136,7 +136,7 @@ def _drop_small_add(desk: Desk, entry: OrderIntent) -> None:
 
     # The leg's quantity is the whole position once it has filled. Without the add, the leg is complete.
     position_without_add = leg.quantity - entry.quantity
-    fix_entry_quantity(instrument, leg, position_without_add)
+    approve_entry_quantity(instrument, leg, position_without_add)
 
 
 def _is_new_signal(entry: OrderIntent) -> bool:

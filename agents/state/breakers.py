@@ -69,7 +69,7 @@ class AwaitedBars(Struct):
     waiting_since: int = field(name="since")
     bars: list[ClosedBar] = []
     """Only the recent bars are kept, oldest first."""
-    has_fresh_answer: bool = False
+    is_recent_bar_answered: bool = field(default=False, name="has_fresh_answer")
     """This is set if a recent bar was answered after the newest had come. That answer counts until the next bar."""
 
 
@@ -94,7 +94,7 @@ class Breakers(Struct):
     day_end: int = 0
     tripped_day_end: int = field(default=0, name="lost_day_end")
     """This is the end of the last day whose loss has tripped the daily breaker."""
-    equity_floor: float = field(default=0.0, name="floor")
+    equity_trip_threshold: float = field(default=0.0, name="floor")
     """A loss breaker trips if equity falls below this."""
     equity_per_point: dict[str, float] = field(default_factory=dict, name="units")
     """This has, by active instrument, what equity gains if its price rises by 1."""

@@ -51,7 +51,7 @@ class ReceivedTarget(Struct):
     target: Target
     cause: str
     unit: Unit = "fraction"
-    scale: float = 1.0
+    weight_scale: float = field(default=1.0, name="scale")
     """Risk multiplies all weights of a portfolio by this, so that together they fit the limits."""
     tolerance_pct: float = 0.0
     """A position within this percentage of equity from its weight is not rebalanced."""
@@ -61,7 +61,8 @@ class ReceivedTarget(Struct):
     """This is set once the book has given up that side, as after a stop. The target then enters nothing."""
     vote_id: str = field(default="", name="vote")
     """This names the vote on weights that the target comes from, if any."""
-    timing: AuctionTiming | None = None
+    scheduled_auction: AuctionTiming | None = field(default=None, name="timing")
+    """This is the opening or closing auction in which to trade, if there is one."""
     only_reduces: bool = False
     """This is set if the target's entries were withdrawn while it waited for its auction."""
     received_at: int = field(default=0, name="stated_at")
@@ -86,7 +87,7 @@ class LatestSignals(Struct):
     """The strategy's newest target is stored even while the vote or an operator overrules it."""
     vote: ConsensusReached | None = None
     vote_ends_at: int = 0
-    is_vote_followed: bool = False
+    has_vote_become_goal: bool = field(default=False, name="is_vote_followed")
     """This is set once the vote has been made a goal."""
     locked_side: int = 0
     """This side has ended since the vote. Except in mode `advisory`, it needs a new vote to enter again."""
@@ -134,7 +135,7 @@ class SizedLeg(Struct):
     max_quantity: Decimal | None = field(default=None, name="at_most")
     """An operator may cap the `quantity` of a manual trade with this."""
     has_filled: bool = False
-    retry_bar_end_s: int = field(default=0, name="waits_for_bar")
+    earliest_retry_bar_end_s: int = field(default=0, name="waits_for_bar")
     """After an unfilled order under `execution.style`, the next try waits for a bar that ends at or after this time."""
     vote_factor: float = 1.0
     """The vote has scaled the leg's increase by this factor."""
@@ -177,7 +178,8 @@ class Goal(Struct):
     source: GoalSource = "strategy"
     entries_expire_at: int = field(default=NEVER, name="lapses_at")
     """Entries that have not filled by this time are dropped."""
-    timing: AuctionTiming | None = None
+    scheduled_auction: AuctionTiming | None = field(default=None, name="timing")
+    """This is the opening or closing auction in which to trade, if there is one."""
     reason: TradeReason = TradeReason()
 
     @property
@@ -254,10 +256,10 @@ class Trade(Struct):
     """This counts the entries after the first."""
     requested_stop: Decimal | None = field(default=None, name="stated_stop")
     """The targets ask for this stop."""
-    widest_stop: Decimal | None = None
+    widest_allowed_stop: Decimal | None = field(default=None, name="widest_stop")
     """The book's settings or trailing have set this stop. No target can widen it."""
-    widest_stop_kind: ExitKind = field(default="rule_stop", name="widest_kind")
-    """This says what has last moved `widest_stop`."""
+    widest_allowed_stop_kind: ExitKind = field(default="rule_stop", name="widest_kind")
+    """This says what has last moved `widest_allowed_stop`."""
     stop: Decimal | None = None
     """This stop is in force. It is widened only if risk allows that."""
     stops_by_entry: dict[str, Decimal] = field(default_factory=dict, name="stops")
@@ -270,7 +272,7 @@ class Trade(Struct):
     """This says what has begun to close the position for good. No later target keeps it then."""
     pending_roll: PendingRoll | None = field(default=None, name="rolled")
     """This is set while the position is between two futures contracts."""
-    entry_offset: Decimal = ZERO
+    roll_price_adjustment: Decimal = field(default=ZERO, name="entry_offset")
     """Added to the average entry price, this accounts for the gain in earlier futures contracts."""
     exit_state: ExitState | None = None
 

@@ -36,7 +36,7 @@ acceptance after a fill. Any other pair is an error of the executor."""
 DONE: tuple[Status, ...] = ("filled", "canceled", "rejected", "expired")
 PROTECTIVE: tuple[OrderRole, ...] = ("stop", "take_profit")
 """Roles of resting orders. Orders in the other roles are meant to change the position now."""
-TOO_SMALL_ALONE = "too small to trade alone"
+TRIGGERED_LOT_TOO_SMALL = "too small to trade alone"
 """An executor cancels a triggered stop or take-profit with this reason to have the whole position closed in one
 order."""
 NOT_RESTING = "the stop that it replaces has triggered or ended"

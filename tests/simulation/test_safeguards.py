@@ -44,7 +44,7 @@ def serve_nothing(_instrument, order, wanted):
 
 
 def imagine_loss(desk: Desk) -> None:
-    board.measure(desk, "daily_loss", 99.0)
+    board.record_if_over_limit(desk, "daily_loss", 99.0)
 
 
 class NewTrigger(PriceLevel, frozen=True):

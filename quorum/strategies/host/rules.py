@@ -415,7 +415,7 @@ class RuleCaller:
 
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
-        timing = self._instrument.goal.timing
+        timing = self._instrument.goal.scheduled_auction
         return (
             timing is not None and now > timing.at and self._instrument.primary.name not in self._desk.auction_targets
         )

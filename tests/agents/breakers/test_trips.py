@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum import FLAT, LONG, Want
-from quorum.agents.breakers.windows import SLOTS, add_to_window, window_max
+from quorum.agents.breakers.windows import SLOTS, add_to_window, slide_and_get_max
 from quorum.agents.state.breakers import RollingMax
 from quorum.market.frame import QUOTE
 from quorum.schemas.book.breakers import BREAKERS
@@ -45,7 +45,7 @@ def test_a_window_equals_the_maximum_of_a_plain_list() -> None:
         slot += random.choice([0, 0, 1, 9])
         seen.append((slot, random.random()))
         add_to_window(peaks, *seen[-1])
-        assert window_max(peaks, slot) == max(value for when, value in seen if when >= slot - SLOTS)
+        assert slide_and_get_max(peaks, slot) == max(value for when, value in seen if when >= slot - SLOTS)
 
 
 def test_a_fall_trips_only_if_it_lies_within_the_window() -> None:

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.breakers.windows import SLOTS, add_to_window, window_max
+from quorum.agents.breakers.windows import SLOTS, add_to_window, slide_and_get_max
 from quorum.agents.state.breakers import RollingMax
 
 
@@ -16,5 +16,5 @@ def test_a_window_has_the_highest_of_its_values_even_if_some_come_late(steps: li
         add_to_window(peaks, newest + slots, value)
         newest += max(slots, 0)
         values.append((newest, value))
-        assert window_max(peaks, newest) == max(each for slot, each in values if slot >= newest - SLOTS)
+        assert slide_and_get_max(peaks, newest) == max(each for slot, each in values if slot >= newest - SLOTS)
         assert len(peaks) <= SLOTS + 1

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import outstanding_by_instrument
-from quorum.ledger.order_states import TOO_SMALL_ALONE
+from quorum.ledger.order_states import TRIGGERED_LOT_TOO_SMALL
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole
 from quorum.schemas.events.operations import AlertRaised
@@ -188,7 +188,7 @@ def test_a_level_that_is_too_small_to_trade_alone_closes_the_whole_position(role
     scene = order_scene()
     set_position(scene, 0.9, stop=90.0, take_profit=120.0)
     add = enter(scene)
-    answers = scene.send(filled(add["entry"], 100), replace(canceled(add[role]), reason=TOO_SMALL_ALONE))
+    answers = scene.send(filled(add["entry"], 100), replace(canceled(add[role]), reason=TRIGGERED_LOT_TOO_SMALL))
     assert orders_in(answers)["exit"].quantity == 10
     assert not all_of(OrderRequested, fill_all(scene, answers))
 

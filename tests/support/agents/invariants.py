@@ -188,7 +188,7 @@ class Witness:
         age = instrument.clock.age(instrument.market.priced_at, now)
         assert age <= limits.max_price_age_s * NS_PER_S, "an entry on an old price"
         opens_at = instrument.calendar.opens_at(now) if instrument.calendar else now
-        opens_at = max(opens_at, instrument.goal.timing.at if instrument.goal.timing else 0)
+        opens_at = max(opens_at, instrument.goal.scheduled_auction.at if instrument.goal.scheduled_auction else 0)
         assert approval.place_by == opens_at + limits.max_order_delay_s * NS_PER_S
         assert approval.expires_at >= now or not (approval.expires_at or approval.request)
 

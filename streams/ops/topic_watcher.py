@@ -190,7 +190,7 @@ class KafkaWatcher(Watcher):
 
     def _blocked_partitions(self) -> list[BlockedPartition]:
         """Return the partitions that an open Kafka transaction blocks; none if this watcher does not check that."""
-        return self._transactions.blocked() if self._transactions else []
+        return self._transactions.refresh_blocked() if self._transactions else []
 
     def _apply_message(self, message: Message) -> None:
         """Apply the event in a Kafka message to the overview, if it is of interest and legitimate on its topic."""
@@ -267,7 +267,7 @@ class KafkaFollower(TimelineFollower):
 
     def poll(self) -> list[Message]:
         """Return the messages that arrive within `POLL_S`, after updating each book's notice of blocked partitions."""
-        _show_blocked_partitions(self.overview, self._transactions.blocked())
+        _show_blocked_partitions(self.overview, self._transactions.refresh_blocked())
         return self._reader.gather(POLL_S, 1_000)
 
     def _load(self) -> None:

@@ -240,12 +240,16 @@ def test_bars_are_whole_whatever_happens_to_the_partitions(kafka: Kafka, tmp_pat
 
 def test_one_look_finds_an_old_transaction_but_no_new_one(kafka: Kafka) -> None:
     leave_open(kafka, 1, trade(1, at=time.time_ns() + NS_PER_MIN))
-    assert TransactionWatch(kafka, ["ticks"]).blocked() == []
+    assert TransactionWatch(kafka, ["ticks"]).refresh_blocked() == []
     leave_open(kafka, 2, trade(1, at=time.time_ns() - NS_PER_MIN))
     send(kafka, trade(2), 2)
-    wait_for(lambda: TransactionWatch(kafka, ["ticks"]).blocked() == [BlockedPartition(kafka.namespace, "ticks", 2, 0)])
+    wait_for(
+        lambda: (
+            TransactionWatch(kafka, ["ticks"]).refresh_blocked() == [BlockedPartition(kafka.namespace, "ticks", 2, 0)]
+        )
+    )
     transactional(kafka)
-    wait_for(lambda: TransactionWatch(kafka, ["ticks"]).blocked() == [])
+    wait_for(lambda: TransactionWatch(kafka, ["ticks"]).refresh_blocked() == [])
 
 
 @pytest.mark.nightly

@@ -98,7 +98,7 @@ class TransactionWatch:
         self._blocked: list[BlockedPartition] = []
         self._next_check_at = 0.0
 
-    def blocked(self) -> list[BlockedPartition]:
+    def refresh_blocked(self) -> list[BlockedPartition]:
         """Return the blocked partitions. Kafka is asked every `EVERY_S`; where it does not answer, nothing changes."""
         if time.monotonic() >= self._next_check_at:
             self._next_check_at = time.monotonic() + EVERY_S
@@ -111,7 +111,7 @@ class TransactionWatch:
         Return why a worker that reads these topics is not ready; empty if no partition is blocked.
         """
         blocked_before = self._blocked
-        blocked_now = self.blocked()
+        blocked_now = self.refresh_blocked()
         for freed in blocked_before:
             if freed not in blocked_now:
                 log.info("a partition is no longer blocked", extra={"topic": freed.topic, "partition": freed.partition})

@@ -105,7 +105,7 @@ class Alerter(Alerting):
             self._topic_problems = topic_problems(self._kafka, open_incidents)
             self._next_topic_check_s = time.monotonic() + topic_check.EVERY_S
         yield from self._topic_problems
-        for topic, blocked in groupby(self._transactions.blocked(), attrgetter("topic")):
+        for topic, blocked in groupby(self._transactions.refresh_blocked(), attrgetter("topic")):
             yield OpenProblem(f"blocked/{topic}", "partition", "critical", blocked_partitions_message([*blocked]))
 
     def _start_offsets(self, reader: Reader, saved_offsets: dict[str, int]) -> dict[tuple[str, int], int]:

@@ -5,7 +5,7 @@ from decimal import Decimal
 
 from quorum.agents.executor.instrument import FundingFraction, TradedInstrument
 from quorum.agents.executor.state import ExecutorState
-from quorum.ledger.corporate_actions import book_action, new_level, new_lots, restated
+from quorum.ledger.corporate_actions import book_action, price_after_split, quantity_after_split, restated
 from quorum.ledger.money import ONE, UNLIMITED, ZERO, total
 from quorum.ledger.position import BookedPosition, change_position
 from quorum.schemas.events.execution import PositionAdjusted
@@ -97,8 +97,8 @@ def restate_after_corporate_action(instrument: TradedInstrument, action_id: str)
     # Each lot is converted to new shares and rounded up to the lot size, but their sum must not exceed the position.
     unassigned = abs(instrument.position)
     for lot in instrument.lots.values():
-        lot.first_fill_price = new_level(lot.first_fill_price, action) or ZERO
-        quantity_in_new_shares = new_lots(lot.quantity, action)
+        lot.first_fill_price = price_after_split(lot.first_fill_price, action) or ZERO
+        quantity_in_new_shares = quantity_after_split(lot.quantity, action)
         lot.quantity = min(quantity_in_new_shares, unassigned)
         unassigned -= lot.quantity
 

@@ -11,7 +11,7 @@ from quorum.agents.goals.adoption import recompute_scale_out_quantities
 from quorum.agents.goals.sizer import position_unless_closing, whole_lots
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Goal, PendingRoll, PriceLevel, SizedLeg, Trade
-from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
+from quorum.ledger.corporate_actions import per_new_share, price_after_split, quantity_after_split, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.targets import Levels, Target
@@ -21,11 +21,11 @@ Conversion = Callable[[Decimal], Decimal]
 # Splits and tick sizes
 
 
-def split_level(level: PriceLevel | None, split: CorporateActionApplied) -> PriceLevel | None:
+def level_after_split(level: PriceLevel | None, split: CorporateActionApplied) -> PriceLevel | None:
     """Return a stop or a take-profit with its price or distance adjusted for a split."""
     if level is None:
         return None
-    return PriceLevel(new_level(level.price, split), new_level(level.distance, split), level.percent)
+    return PriceLevel(price_after_split(level.price, split), price_after_split(level.distance, split), level.percent)
 
 
 def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionApplied) -> None:
@@ -35,7 +35,7 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
         desk,
         instrument,
         convert_price=lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
-        convert_quantity=lambda quantity: new_lots(quantity, split, opens=True),
+        convert_quantity=lambda quantity: quantity_after_split(quantity, split, opens=True),
     )
 
     # Each listing reports the split, but they share the vote, which must be adjusted only once.
@@ -46,8 +46,8 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
     if instrument.trade and instrument.trade.exit_state:
         instrument.trade.exit_state.atr = per_new_share(instrument.trade.exit_state.atr, split)
     for leg in instrument.goal.resting_entries:
-        leg.stop = split_level(leg.stop, split)
-        leg.take_profit = split_level(leg.take_profit, split)
+        leg.stop = level_after_split(leg.stop, split)
+        leg.take_profit = level_after_split(leg.take_profit, split)
 
 
 def round_legs(instrument: InstrumentState, now: int) -> None:

@@ -6,13 +6,13 @@ from msgspec.structs import replace
 
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
-from quorum.agents.goals.conversions import split_level
+from quorum.agents.goals.conversions import level_after_split
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import stalls
 from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Backoff, BackoffKind, EndedOrder, Lot, Order, Orders
-from quorum.ledger.corporate_actions import new_level, new_lots
+from quorum.ledger.corporate_actions import price_after_split, quantity_after_split
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -228,18 +228,18 @@ def adjust_for_split(orders: Orders, split: CorporateActionApplied) -> None:
     for order in (*orders.working.values(), *orders.protective.values()):
         params = order.params
         order.price_when_sent = order.price_when_sent * split.factor
-        order.open_quantity = new_lots(order.open_quantity, split, opens=params.role == "entry")
-        order.level = split_level(order.level, split)
+        order.open_quantity = quantity_after_split(order.open_quantity, split, opens=params.role == "entry")
+        order.level = level_after_split(order.level, split)
         order.params = replace(
             params,
-            limit=new_level(params.limit, split),
-            trigger=new_level(params.trigger, split),
-            stop=split_level(params.stop, split),
-            take_profit=split_level(params.take_profit, split),
+            limit=price_after_split(params.limit, split),
+            trigger=price_after_split(params.trigger, split),
+            stop=level_after_split(params.stop, split),
+            take_profit=level_after_split(params.take_profit, split),
         )
 
     for lot in orders.lots.values():
-        lot.ordered_quantity = new_lots(lot.ordered_quantity, split)
-        lot.quantity = new_lots(lot.quantity, split)
-        lot.stop = split_level(lot.stop, split)
-        lot.take_profit = split_level(lot.take_profit, split)
+        lot.ordered_quantity = quantity_after_split(lot.ordered_quantity, split)
+        lot.quantity = quantity_after_split(lot.quantity, split)
+        lot.stop = level_after_split(lot.stop, split)
+        lot.take_profit = level_after_split(lot.take_profit, split)

@@ -31,12 +31,12 @@ def per_new_share(price: Decimal, split: CorporateActionApplied) -> Decimal:
     return divide(multiply(price, split.old_shares), split.new_shares)
 
 
-def new_level(price: Decimal | None, split: CorporateActionApplied) -> Decimal | None:
+def price_after_split(price: Decimal | None, split: CorporateActionApplied) -> Decimal | None:
     """Convert an order's price or price distance to post-split terms, rounded to the nearest tick."""
     return price and plain(to_tick(per_new_share(price, split), split.tick_size))
 
 
-def new_lots(quantity: Decimal, split: CorporateActionApplied, *, opens: bool = False) -> Decimal:
+def quantity_after_split(quantity: Decimal, split: CorporateActionApplied, *, opens: bool = False) -> Decimal:
     """Convert a quantity to whole lots after a split.
 
     Entries round down; exits round up, so that they cover the position.
@@ -53,19 +53,21 @@ def new_progress(
 
     Rounding may leave an entry nothing to fill.
     """
-    done = new_lots(filled, split)
-    return add(done, new_lots(max(subtract(quantity, filled), ZERO), split, opens=opens)), done
+    done = quantity_after_split(filled, split)
+    return add(done, quantity_after_split(max(subtract(quantity, filled), ZERO), split, opens=opens)), done
 
 
 def restated(order: OrderRequested, filled: Decimal, split: CorporateActionApplied) -> tuple[OrderRequested, Decimal]:
     """Return an order and its filled quantity, with prices and sizes adjusted for a split."""
     quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
-    levels = {x: new_level(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")}
+    levels = {
+        x: price_after_split(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")
+    }
     trails = tuple(
         replace(
             x,
-            distance=x.distance if x.in_percent else new_level(x.distance, split),
-            after_gain=new_level(x.after_gain, split),
+            distance=x.distance if x.in_percent else price_after_split(x.distance, split),
+            after_gain=price_after_split(x.after_gain, split),
         )
         for x in order.trails
     )

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.policy.rejections import When, when_retried
-from quorum.ledger.corporate_actions import new_level, restated
+from quorum.ledger.corporate_actions import price_after_split, restated
 from quorum.ledger.money import ZERO, add, plain, subtract
 from quorum.ledger.triggers import level_of
 from quorum.projection.handlers import handlers_of
@@ -251,7 +251,9 @@ class Projection:
                 order, filled = restated(working.order, working.filled, event)
                 self.orders[name] = replace(working, order=order, filled=filled)
         if entered := self._entry_prices.get(event.key):
-            self._entry_prices[event.key] = {id: new_level(price, event) or ZERO for id, price in entered.items()}
+            self._entry_prices[event.key] = {
+                id: price_after_split(price, event) or ZERO for id, price in entered.items()
+            }
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
         self.cash = event.cash

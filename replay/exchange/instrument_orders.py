@@ -12,7 +12,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, new_level, new_lots, restated
+from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, price_after_split, quantity_after_split, restated
 from quorum.ledger.money import ONE, ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
 from quorum.ledger.order_states import NOT_RESTING
 from quorum.ledger.triggers import level_of
@@ -197,9 +197,9 @@ class Listing:
 
         events = list[Event]()
         if action.action == "split":
-            held.bought = new_lots(held.bought, action)
+            held.bought = quantity_after_split(held.bought, action)
             held.lots = {
-                id: SimulatedLot(new_level(price, action) or ZERO, new_lots(quantity, action))
+                id: SimulatedLot(price_after_split(price, action) or ZERO, quantity_after_split(quantity, action))
                 for id, (price, quantity) in held.lots.items()
             }
             for order in [*held.orders.values()]:

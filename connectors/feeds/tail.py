@@ -99,7 +99,7 @@ class FileTail:
         return first if is_stray else end
 
 
-def record_of(tail: FileTail, text: bytes) -> dict[str, Any] | None:
+def parse_row(tail: FileTail, text: bytes) -> dict[str, Any] | None:
     """Parse one line as a row; returns None for a CSV header. Raises ValueError if it is not a row.
 
     Nested JSON values are left out.

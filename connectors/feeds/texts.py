@@ -70,9 +70,9 @@ class TextPublisher:
         for (kind, key), newest in since.items():
             if kind is self._kind:
                 self._newest[key] = max(self._newest.get(key, 0), newest.occurred_at)
-        self.mark()
+        self.remember_newest_times()
 
-    def mark(self) -> None:
+    def remember_newest_times(self) -> None:
         """Remember the time of each key's newest published text, as the reference for skipping resent texts."""
         self._mark = dict(self._newest)
 
@@ -83,7 +83,7 @@ class TextPublisher:
 
         The subjects are `keys`, or by default those whose keywords occur in the text. `event` must have no key yet, and
         the id that its source gave it. Set `is_resent` if the source is resending old texts: one is then skipped if it
-        is more than an hour older than the newest that had been published when `mark` was last called.
+        is more than an hour older than the newest that was published before `remember_newest_times`.
         """
         parts = (event.text,) if isinstance(event, TweetPosted) else (event.title, event.text)
         if not parts[0].strip():

@@ -234,7 +234,7 @@ def test_successive_gateways_never_exceed_a_shared_cap(kafka: Kafka) -> None:
             with running(older):
                 wait_for(lambda: bool(older.partitions))  # noqa: B023 - called immediately
                 stack.close()
-                wait_for(lambda: older._answering.is_account_open(book.name))  # noqa: B023
+                wait_for(lambda: older._answering.has_spending_log(book.name))  # noqa: B023
                 wait_for_verdicts(kafka, feed(5))
                 feed(10)  # in flight during the handover
                 stack.enter_context(running(gateway(kafka, slow, book)))

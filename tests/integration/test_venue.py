@@ -31,7 +31,7 @@ from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.workers.executor import live_executor, topics
-from quorum.streams.workers.executor.request_copies import Copier
+from quorum.streams.workers.executor.request_copies import RequestBackups
 from quorum.streams.workers.executor.topics import FencedLog, history
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
@@ -182,7 +182,7 @@ def test_requests_are_copied_once_and_outlast_their_topic(
 def test_a_forged_copy_is_left_out_and_reported_once(kafka: Kafka) -> None:
     accepted = replace(sparse(OrderAccepted), book="real", key=SPOT.instrument)
     FencedLog(kafka, "real", "test", "secret").append([accepted])
-    forger = Copier("test")
+    forger = RequestBackups("test")
     forger.queue([replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)])
     KafkaPublisher(kafka).publish(forger.take_copies(time.time_ns()))
     assert FencedLog(kafka, "real", "test", "secret").read() == [accepted]

@@ -56,19 +56,22 @@ class Standby(WorkerService):
     """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
+        """Start idle. The *driver* is the executor's main loop, which logs each order before it sends it."""
         self._venue = venue
         self._clock = clock
         self.venue_lock = threading.Semaphore()
         """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
-        self.unsent: Sequence[m.Command] = ()
-        """What the driver will send once the log has answered."""
+        self.commands_awaiting_log: Sequence[m.Command] = ()
+        """The calls to the venue that the driver will make once the log has stored their events."""
         self.is_stopping = False
         """Whether the process is about to end, so that entries whose fills would need a stop are canceled."""
         self._driver_state: ExecutorState | None = None
-        self._state_copy: ExecutorState | None = None
+        """The driver's state, which the standby only reads; None before the driver's first step."""
+        self._outage_state: ExecutorState | None = None
+        """The copy of that state which the standby works on while the driver is held up; None at other times."""
         self._takes_over_at = NEVER
         self._unlogged_changes: list[m.Command] = []
-        """Its changes that the venue has not refused, and that no driver knows of."""
+        """The orders and cancels that the standby has sent and the venue has not refused, until the driver is back."""
 
     @contextmanager
     def suspended(self, state: ExecutorState) -> Iterator[bool]:
@@ -80,9 +83,11 @@ class Standby(WorkerService):
         with self.venue_lock:
             changes = self._unlogged_changes
             self._unlogged_changes = []
+
+            # The driver is back, so what the standby kept for the outage is out of date.
             self._driver_state = state
-            self._state_copy = None
-            self.unsent = ()
+            self._outage_state = None
+            self.commands_awaiting_log = ()
             if changes:  # the driver must find out at the venue what became of them
                 unlogged.schedule_search_for_unlogged_stops(state, changes)
             yield bool(changes)
@@ -93,7 +98,7 @@ class Standby(WorkerService):
     @property
     def is_needed(self) -> bool:
         """Whether the standby is managing stops now. A restarted process could not do so until the log is reachable."""
-        return self._state_copy is not None
+        return self._outage_state is not None
 
     def unsafe_to_leave(self) -> list[str]:
         """Return the instruments that have no stop, or could end up without one if the executor quit now.
@@ -101,7 +106,8 @@ class Standby(WorkerService):
         Orders that the standby has placed without the log are taken into account.
         """
         with self.venue_lock:
-            state = self._state_copy or self._driver_state
+            # While the log is down, the standby's copy of the state is newer than the driver's.
+            state = self._outage_state or self._driver_state
             return unsafe_to_leave(state) if state else []
 
     def turns(self) -> Turns:
@@ -110,7 +116,8 @@ class Standby(WorkerService):
             while True:
                 yield 0 if self.work() else IDLE_S
         finally:
-            self._state_copy = None  # a crash may have left it half changed
+            # A crash may have left this copy of the driver's state half changed. `work` makes a new one if needed.
+            self._outage_state = None
 
     def supervised(self, health: Health, stopping: threading.Event) -> None:
         """Work until `stopping` is set. After a crash, report it and start again from the driver's state."""
@@ -126,16 +133,18 @@ class Standby(WorkerService):
                 return False
 
             # The standby works on a copy of the state and drops its events, since they cannot be logged.
-            if self._state_copy is None and unlogged.must_work_without_log(self._driver_state):
-                self._state_copy = unlogged.prepare_for_outage(
-                    deepcopy(self._driver_state), self.unsent, self._unlogged_changes
+            if self._outage_state is None and unlogged.must_work_without_log(self._driver_state):
+                self._outage_state = unlogged.prepare_for_outage(
+                    deepcopy(self._driver_state), self.commands_awaiting_log, self._unlogged_changes
                 )
-            state = self._state_copy
+            state = self._outage_state
             if state is None:
                 return False
             state.is_stopping = self.is_stopping
 
-            _, _, commands = step(state, m.Tick(self._clock(), self._venue.pushed()))
+            now = self._clock()
+            instruments_with_new_fills = self._venue.pushed()  # announced on its WebSocket since the last call
+            _, _, commands = step(state, m.Tick(now, instruments_with_new_fills))
             for command in commands:
                 result = self._call_without_log(state.book, command)
                 step(state, _as_venue_answer(self._clock(), command, result))
@@ -148,7 +157,8 @@ class Standby(WorkerService):
             self._unlogged_changes.append(command)  # beforehand, in case the call crashes
         result = _try_call(book, self._venue, command)
 
-        # A refused change has had no effect. But "duplicate" means that an order with this id does exist.
+        # Only a change can be refused, so the last one in the list is this command. It has had no effect.
+        # But "duplicate" means that an order with this id does exist.
         if isinstance(result, Refusal) and result.kind != "duplicate":
             self._unlogged_changes.pop()
         if is_change:
@@ -196,8 +206,12 @@ class Driver:
     def work(self) -> bool:
         """Make the most urgent call to the venue. Return False if none is due; call again within a second."""
         with self.standby.suspended(self.state):
-            _, events, commands = step(self.state, m.Tick(self._clock(), self._venue.pushed()))
-            self.standby.unsent = commands
+            now = self._clock()
+            instruments_with_new_fills = self._venue.pushed()  # announced on its WebSocket since the last call
+            _, events, commands = step(self.state, m.Tick(now, instruments_with_new_fills))
+
+            # If the write below hangs, the standby must know what has not been sent. The next `suspended` clears this.
+            self.standby.commands_awaiting_log = commands
         self._write(events)  # they must be durable before the command reaches the venue
 
         for command in commands:
@@ -261,10 +275,12 @@ def compare(
     missed_events: list[Event] = []
     now = clock()  # time stands still, so that no poll falls due twice
     while True:
-        state, events, commands = step(state, m.Tick(now))
+        # `step` changes the state in place, and only a tick leads to commands.
+        _, events, commands = step(state, m.Tick(now))
         missed_events += events
         if not commands:
-            return list(state.rounds_by_mismatch), missed_events
+            mismatches = list(state.rounds_by_mismatch)  # for how many comparisons each has lasted does not matter
+            return mismatches, missed_events
         for command in commands:
             result = _call(venue, command)
             _, events, _ = step(state, m.VenueAnswer(now, command, result))

@@ -94,9 +94,10 @@ def outage_during(check: Callable[[], None]) -> str:
 def await_venue(check: Callable[[], None], health: Health, stopping: threading.Event) -> bool:
     """Repeat a check until the venue answers. Return False if `stopping` was set first. Raises VenueError."""
     while reason := outage_during(check):
-        if stopping.wait(health.waiting(SERVICE_NAME, reason)):
+        pause_s = health.waiting(SERVICE_NAME, reason)  # shows the outage on the health page
+        if stopping.wait(pause_s):
             return False
-    health.gone(SERVICE_NAME)
+    health.gone(SERVICE_NAME)  # takes the outage off the health page
     return True
 
 
@@ -124,7 +125,7 @@ def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> 
     """Cancel the entries whose fills would need a stop, and place the stops that are lacking, for a limited time."""
     state = driver.state
     deadline = clock() + WIND_DOWN_NS
-    state.is_stopping = True
+    state.is_stopping = True  # this makes the driver cancel those entries, as it works in the loop below
 
     entries = [placed.order for instrument in state.instruments.values() for placed in entries_needing_stop(instrument)]
     for entry in entries:
@@ -170,7 +171,7 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     """Return the halt if the command is a pause or a kill that the book's desk would obey.
 
     A kill that has waited for over an hour counts as a pause: only a desk closes positions that late. A halt
-    that is dated in the future is left to the desk too, because it would look new each time that it is read.
+    dated more than `MAX_CLOCK_SKEW_NS` ahead gives None, because it would look new each time that it is read.
     """
     if not isinstance(command, BookPaused | KillSwitchPulled):
         return None
@@ -184,7 +185,7 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     if not is_obeyed:
         return None
 
-    halted_at = min(command.occurred_at, now)
+    halted_at = min(command.occurred_at, now)  # the sender's clock may be slightly ahead
     is_old = command.occurred_at < now - MAX_AGE_NS
     if isinstance(command, BookPaused) or is_old:
         return BookPause(halted_at)
@@ -212,19 +213,21 @@ class Executing(WorkerService):
         self._reported_at_s: float | None = None
         self._reported_inventory_at = 0
         """The last heartbeat listed the account's holdings and open orders as of this time."""
-        self._silent_s = 0
+        self._seconds_without_heartbeat = 0
         self._instrument_checks: dict[str, tuple[Market, str, int]] = {}
         """By instrument: the rules that were last checked, what ruled out entries, and when."""
         health.starting(SERVICE_NAME)
         health.probe("account", self._why_not_ready)
-        health.probe("clock", clock.reason)
+        why_clock_is_wrong = clock.reason
+        health.probe("clock", why_clock_is_wrong)
         READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
 
     def run(self, stopping: threading.Event) -> None:
         """Execute until `stopping` is set, which the book's retirement also does. Stops and exits stay at the venue.
 
-        Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
-        command does not end a working executor. At the end, it raises UnprotectedError if a stop may be lacking.
+        Raises ReplacedError if another executor takes over. The book is checked before this one takes over, so that
+        starting it by mistake does not end a working executor. Raises UnprotectedError at the end if a stop may be
+        lacking.
         """
         with closing(self._registry) as registry, Threads() as threads:
             if not await_book(registry, self._book.name, stopping):
@@ -261,7 +264,7 @@ class Executing(WorkerService):
         This has its own thread, because the executor's may hang in a call to the log until the process ends.
         """
         stopping.wait()
-        self._standby.is_stopping = True
+        self._standby.is_stopping = True  # it acts only if the executor's thread is held up
 
         deadline = time.monotonic_ns() + WIND_DOWN_NS
         warning = self._missing_stops_warning()
@@ -300,7 +303,7 @@ class Executing(WorkerService):
 
     def turns(self) -> Turns:
         """Fence off earlier executors, rebuild the state from the log, and execute until the book is retired."""
-        self._silent_s = 0
+        self._seconds_without_heartbeat = 0
         book = self._book.name
         fenced_log = self._take_over()
         self._report(fenced_log, self._problem)
@@ -371,11 +374,11 @@ class Executing(WorkerService):
             # The check is repeated when the venue's rules change, and every minute while entries are banned.
             is_due = checked_market != traded.market or (ban and now - checked_at > RECONCILE_NS)
             if traded.is_listed_at_venue and is_due:
-                ban = self._prepare_instrument(instrument, traded.market)
+                ban = self._set_leverage_and_find_entry_ban(instrument, traded.market)
                 self._instrument_checks[instrument.id] = traded.market, ban, now
             traded.entry_ban = ban
 
-    def _prepare_instrument(self, instrument: Instrument, market: Market) -> str:
+    def _set_leverage_and_find_entry_ban(self, instrument: Instrument, market: Market) -> str:
         """Check an instrument and set its leverage. Return why entries are ruled out, or an empty string."""
         findings = [finding for finding in check_instrument(self._book, instrument, market) if finding.verdict != "ok"]
         for subject, _, text in findings:
@@ -416,7 +419,7 @@ class Executing(WorkerService):
             log.info(problem or "ready: book and venue agree")
         self._problem = problem
         self._reported_at_s = time.monotonic()
-        self._silent_s = 0
+        self._seconds_without_heartbeat = 0
 
     def _report_age_s(self) -> float:
         """Return the seconds since the last heartbeat was written; 0 before the first."""
@@ -432,10 +435,10 @@ class Executing(WorkerService):
 
         Seconds are counted, not measured, so that a machine that has slept is not taken for hung.
         """
-        self._silent_s += 1
-        if self._silent_s > HUNG_S:
+        self._seconds_without_heartbeat += 1
+        if self._seconds_without_heartbeat > HUNG_S:
             end_process("a call to the log or the venue hangs; exiting, so that a supervisor can restart the executor")
-        return ""
+        return ""  # a probe must return its problem, and a process that is still here has none
 
 
 def _calendars_by_id(book: Book) -> dict[str, Calendar | None]:
@@ -460,7 +463,8 @@ def _problem_of(driver: Driver) -> str:
         return "comparing the book with the venue"
 
     for instrument_id, instrument in state.instruments.items():
-        # While the share count differs, the blocker may be the book's own stop, under a new id.
+        # If the broker counts other shares than the book, there may have been a stock split, in which a broker can
+        # give the book's stop a new id. That stop then only looks like an order of the owner's.
         if instrument.orders and instrument.blocking_owner_order and instrument.share_count_status != "differs":
             obstacle = describe_blocking_order(instrument.blocking_owner_order)
             return f"{instrument_id}: {obstacle}; cancel it at the venue, and the executor carries on"

@@ -17,7 +17,7 @@ LOST = "topic `orders` has lost records"
 ADVICE = "The executor cancels the lost entries, and keeps their stops and exits; see docs/runbook.md#lost-topic."
 
 
-class Copier:
+class RequestBackups:
     """Collects the order requests for one venue that have not yet been copied to topic `fills`."""
 
     def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
@@ -84,8 +84,8 @@ def recover(
 def _event_about[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:
     """Return an event of type `kind` that is caused by a request.
 
-    Its id depends on `now`, so that the same request can be copied again. That is needed when the executor's signing
-    secret has changed, because a copy counts only with a valid signature.
+    Its id depends on `now`, so that a request can get a second `RequestCopied`, its signed backup on topic `fills`.
+    That is needed when the executor's secret has changed, because a backup counts only with a valid signature.
     """
     fields |= {"key": request.instrument, "cause": request.id}
     return derived_event(kind, request.id, kind.__name__, now, book=request.book, at=now, **fields)

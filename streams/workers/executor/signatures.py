@@ -91,6 +91,9 @@ def _split_off_forgeries(
 
     Old records are inherited from earlier executors: unsigned ones from before any signature, and those with an earlier
     key's signature from before the present key's first. A topic is only appended to, so nobody can add to them.
+
+    An inherited `RequestCopied` is in neither list. It is a backup from which an executor places an order that topic
+    `orders` has lost, so it counts only with the present key's signature.
     """
     first_authentic = min(authentic_indexes, default=len(records))
     first_signed = next((index for index, record in enumerate(records) if record.signature), len(records))
@@ -102,7 +105,7 @@ def _split_off_forgeries(
             trusted.append(record)
         elif not is_inherited:
             forged.append(record)
-        elif not isinstance(record, RequestCopied):  # an inherited copy is dropped: a false one could place an order
+        elif not isinstance(record, RequestCopied):
             trusted.append(record)
     return trusted, forged
 

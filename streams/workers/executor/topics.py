@@ -35,7 +35,7 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.workers.executor.request_copies import Copier, recover
+from quorum.streams.workers.executor.request_copies import RequestBackups, recover
 from quorum.streams.workers.executor.signatures import Signer, without_reported_forgeries
 from quorum.streams.workers.sequencer.landmarks import Landmarks
 
@@ -52,31 +52,32 @@ class OrderHistory(NamedTuple):
     """Its orders, followed by its fills. Copies, and placements that belong to no open order, are left out."""
     orders_end: int
     """The next offset of `orders`."""
-    orphaned: frozenset[str] = frozenset()
+    orphaned_order_ids: frozenset[str] = frozenset()
     """Ids of the orders that `fills` records as being placed, although the history has no such open order."""
     unreported: Sequence[DifferenceFound] = ()
     """Problems not yet reported: one for each orphaned placement, one for each forgery, and one for lost orders."""
     requests: Sequence[Request] = ()
-    copied: frozenset[str] = frozenset()
+    backed_up_ids: frozenset[str] = frozenset()
     """Ids of the requests that already have a copy on `fills`. `requests` holds the requests found on `orders`."""
-    decided_at: int = 0
+    last_request_at: int = 0
     """Time of the desk's latest request, in ns; 0 if there is none.
 
     Requests dated in the future are ignored, because they would make all others seem late.
     """
 
-    def copier(self, venue: str) -> Copier:
-        """Return a `Copier` that has queued this history's requests that have no copy on `fills` yet."""
-        copier = Copier(venue, self.copied)
-        copier.queue(self.requests)
-        return copier
+    def pending_backups(self, venue: str) -> RequestBackups:
+        """Return a `RequestBackups` that has queued this history's requests that have no copy on `fills` yet."""
+        backups = RequestBackups(venue, self.backed_up_ids)
+        backups.queue(self.requests)
+        return backups
 
 
 def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHistory:
     """Read a book's order requests and executions from the topics `orders` and `fills`.
 
-    To trade on the result, pass a `signer` to verify the records. Without one, forged records are included unless an
-    executor has reported them. Raises KafkaError if the topics have lost records, or as `Signer.verified` does.
+    To trade on the result, pass a `signer` to verify the records. Without one, only the records that an executor has
+    already reported as forged are dropped.
+    Raises KafkaError if the topics have lost records, or as `Signer.verified` does.
     """
     partition = partition_of(book)
 
@@ -93,7 +94,10 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     # A recreated topic can have plausible offsets. So the checkpoint has *landmarks*, the ids of a few records that the
     # journal has copied from `fills`, and those must still be there.
     expected_ids = checkpoint.landmarks.get(book, ())
-    if requests and not fills and not expected_ids:  # a book's first executor, or a journal that has no landmarks
+
+    # Requests without any record on `fills` mean either that this is the book's first executor, or that the topic was
+    # wiped. If the checkpoint has no landmarks to tell which, the journal is searched for one.
+    if requests and not fills and not expected_ids:
         expected_ids = _landmarks_from_journal(kafka, book, requests[0].seq, checkpoint.seqs.get(book, 0))
     if lost := set(expected_ids).difference(event.id for event in fills):
         raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
@@ -149,27 +153,31 @@ def history_of(
 
     all_requests, loss_reports = recover(requests, fills, now)
     executions = [event for event in fills if not isinstance(event, RequestCopied)]
-    usable_executions, orphans = _find_orphans(all_requests, executions)
+    usable_executions, orphans = _split_off_placements_without_order(all_requests, executions)
     reported_ids = {event.id for event in fills if isinstance(event, DifferenceFound)}
     orphan_reports = [report for report in map(_orphan_report, orphans) if report.id not in reported_ids]
 
+    # The time of the desk's last request shows later whether a new one arrives out of order.
     # The cancels that `recover` has just added are dated `now`, and are not the desk's.
-    decided_at = max((request.observed_at for request in all_requests if request.observed_at < now), default=0)
+    last_request_at = max((request.observed_at for request in all_requests if request.observed_at < now), default=0)
     return OrderHistory(
         events=[*all_requests, *usable_executions],
         orders_end=orders_end,
-        orphaned=frozenset(placement.order for placement in orphans),
+        orphaned_order_ids=frozenset(placement.order for placement in orphans),
         unreported=forgery_reports + loss_reports + orphan_reports,
         requests=requests,
-        copied=frozenset(event.cause for event in fills if isinstance(event, RequestCopied)),
-        decided_at=decided_at,
+        backed_up_ids=frozenset(event.cause for event in fills if isinstance(event, RequestCopied)),
+        last_request_at=last_request_at,
     )
 
 
-def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
-    """Return the usable fills, and the placements that belong to no open order.
+def _split_off_placements_without_order(
+    requests: Sequence[Request], fills: Sequence[Event]
+) -> tuple[list[Event], list[PlacementStarted]]:
+    """Return the usable records of topic `fills`, and apart from them the placements that belong to no open order.
 
     Such orphans must not keep the executor from starting, because nothing could close the book's positions then.
+    A stop that was placed during an outage of the log, or with its entry, is usable even after its order has ended.
     """
     orders = {(request.instrument, request.id): request for request in requests if isinstance(request, OrderRequested)}
     open_orders = set(orders)
@@ -178,7 +186,7 @@ def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[
     for event in fills:
         if isinstance(event, PlacementStarted):
             order_key = event.key, event.order
-            if order_key not in open_orders and not _is_late_stop(event, orders.get(order_key)):
+            if order_key not in open_orders and not _is_stop_that_may_be_logged_late(event, orders.get(order_key)):
                 orphans.append(event)
                 continue
         if isinstance(event, OrderAnswer) and ends_order(event):
@@ -187,7 +195,7 @@ def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[
     return usable, orphans
 
 
-def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bool:
+def _is_stop_that_may_be_logged_late(event: PlacementStarted, request: OrderRequested | None) -> bool:
     """Return whether a placement is an unlogged or attached stop. Those may turn up after their order has ended."""
     if request is None or request.order_type != "stop" or not request.reduce_only:
         return False
@@ -241,12 +249,12 @@ def _decode_requests(messages: Iterable[Message], book: str) -> Iterator[Request
 class KafkaOrders:
     """Follows a book's orders and cancels."""
 
-    def __init__(self, kafka: Kafka, book: str, past: OrderHistory, copier: Copier | None = None) -> None:
-        """Start where `past` ends."""
+    def __init__(self, kafka: Kafka, book: str, past: OrderHistory, backups: RequestBackups | None = None) -> None:
+        """Start where `past` ends. Each new request is queued in `backups`, if given, to be copied to `fills`."""
         self._book = book
-        self._orphaned = past.orphaned
-        self._copier = copier
-        self._decided_at = past.decided_at
+        self._orphaned_order_ids = past.orphaned_order_ids
+        self._request_backups = backups
+        self._last_request_at = past.last_request_at
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
 
     def poll(self, wait_s: float) -> list[Request]:
@@ -257,17 +265,18 @@ class KafkaOrders:
         requests = list(_decode_requests(self._reader.poll(wait_s), self._book))
 
         # A lost request that reappears for an order that was already placed would be placed twice.
-        if any(request.id in self._orphaned for request in requests):
+        if any(request.id in self._orphaned_order_ids for request in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
 
         # A stock split adjusts only the requests before it. So if a new request arrives behind one that the desk
         # decided later, the history must be read again, which puts them in order.
-        if self._copier:
+        # Only the backups tell such a request from a harmless repeat. They are written to `fills` with the next commit.
+        if self._request_backups:
             for request in requests:
-                if request.observed_at < self._decided_at and self._copier.is_new(request):
+                if request.observed_at < self._last_request_at and self._request_backups.is_new(request):
                     raise KafkaError(f"a request has arrived behind a later one on topic {ORDERS}")
-                self._decided_at = max(self._decided_at, request.observed_at)
-                self._copier.queue([request])
+                self._last_request_at = max(self._last_request_at, request.observed_at)
+                self._request_backups.queue([request])
         return requests
 
     def close(self) -> None:
@@ -278,27 +287,31 @@ class FencedLog:
     """The driver's log. Opening it fences off every earlier executor of the book and venue."""
 
     def __init__(self, kafka: Kafka, book: str, venue: str, secret: str) -> None:
+        """Become the only writer of the book's records at the venue. Records are signed with `secret`."""
         self._kafka = kafka
         self._book = book
         self._venue = venue
         self._signer = Signer(venue, secret)
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._history = OrderHistory([], 0)
-        self._copier = Copier(venue)
+        self._history = OrderHistory(events=[], orders_end=0)
+        self._request_backups = RequestBackups(venue)
+        """The requests that are still to be copied to `fills`, in case topic `orders` loses them."""
 
     def read(self) -> list[Event]:
         """Return the book's verified orders and fills, and report any problem with them that is new."""
         order_history = history(self._kafka, self._book, self._signer)
         # The fields that grow with the book's age are not kept in memory.
-        self._history = order_history._replace(events=[], requests=(), copied=frozenset())
-        self._copier = order_history.copier(self._venue)
+        self._history = order_history._replace(events=[], requests=(), backed_up_ids=frozenset())
+
+        # The next write copies to `fills` the requests that have no backup there yet.
+        self._request_backups = order_history.pending_backups(self._venue)
         if order_history.unreported:
             self.append(order_history.unreported)  # halts the book
         return order_history.events
 
     def new_orders(self) -> KafkaOrders:
         """Return a reader of the order and cancel requests that come after those that `read` has returned."""
-        return KafkaOrders(self._kafka, self._book, self._history, self._copier)
+        return KafkaOrders(self._kafka, self._book, self._history, self._request_backups)
 
     def append(self, events: Sequence[Event]) -> None:
         """Commit the executor's events to `fills`. Raises KafkaException once another executor has taken over."""
@@ -315,7 +328,7 @@ class FencedLog:
 
         Up to `MAX_RECORDS` records share a transaction, so that a copy delays no order.
         """
-        records = self._signer.signed([*self._copier.take_copies(now), *events])
+        records = self._signer.signed([*self._request_backups.take_copies(now), *events])
         for start in range(0, len(records), MAX_RECORDS):
             self._commit(FILLS, partition_of(self._book), records[start : start + MAX_RECORDS])
 

@@ -32,7 +32,7 @@ class KafkaHalts:
         progress = newest_progress(kafka, partition_of(book), [book]).get(book)
         self._desk_reached_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
         _, self._initial_end_offset = bounds(kafka, CONTROL, 0)
-        """A halt before this offset and before `_desk_reached_at` has been obeyed or refused by the desk."""
+        """The desk has obeyed or refused any pause or kill that is before this offset and `_desk_reached_at`."""
         self._deployment = deployment(kafka)
 
         # Offsets are found by the time of writing, which may come from yet another clock, hence a second margin.

@@ -44,13 +44,16 @@ class FeedPlan:
     """Chooses the feeds for a set of books: those configured explicitly, and those that the instruments imply."""
 
     def __init__(
-        self, given: Mapping[str, Kind], url: str = "", priced_like: Mapping[str, AccountSettings] | None = None
+        self,
+        configured_feeds: Mapping[str, Kind],
+        url: str = "",
+        priced_like: Mapping[str, AccountSettings] | None = None,
     ) -> None:
-        """`given` are the feeds of a file. `url` replaces the addresses of the venues.
+        """`configured_feeds` are those of the user's feeds file, by name. `url` replaces the venues' addresses.
 
         A book without accounts gets its prices as if it had those in `priced_like`.
         """
-        self._configured_feeds = given
+        self._configured_feeds = configured_feeds
         self._url = url
         self._priced_like = dict(priced_like or {})
 
@@ -133,7 +136,10 @@ class BookFeeds(WorkerService):
         health: Health,
         operator: str,
     ) -> None:
-        """Serve the books of `registry` that are in `names`. Their history is sent in the name of `operator`."""
+        """Serve the books of `registry` that are in `names`.
+
+        The past bars that warm a book up are published with `operator` as their sender.
+        """
         self._log = event_log
         self._registry = registry
         self._book_names = names
@@ -141,9 +147,10 @@ class BookFeeds(WorkerService):
         self._health = health
         self._operator = operator
         self._alerts = SimpleQueue[FeedAlert]()
-        self._splits = SplitEvidence(event_log)
-        self._outages: dict[str, UnreachableError] = {}
-        """Why books wait for their history, by name."""
+        self._split_checks = SplitEvidence(event_log)
+        """Checks for the feeds whether a jump in a price is a stock split."""
+        self._history_error_by_book: dict[str, UnreachableError] = {}
+        """For each book that still waits for its past bars, why they could not be fetched."""
 
     def turns(self) -> Turns:
         """Start and end the feeds' threads as the books change, and retry the histories that could not be fetched."""
@@ -156,10 +163,10 @@ class BookFeeds(WorkerService):
                 yield POLL_S
                 books = [book for book in self._registry.books if book.name in self._book_names]
                 self._publish_alerts(books, [self._alerts.get() for _ in range(self._alerts.qsize())])
-                self._splits.refresh(books)
+                self._split_checks.refresh(books)
 
                 have_books_changed = books != served_books
-                is_retry_due = bool(self._outages) and time.monotonic() >= retry_at_s
+                is_retry_due = bool(self._history_error_by_book) and time.monotonic() >= retry_at_s
                 if not (have_books_changed or is_retry_due):
                     continue
                 if not all(map(self._is_sequenced, books)):  # history sent now would not reach the book
@@ -174,12 +181,16 @@ class BookFeeds(WorkerService):
 
                 # History comes first, so that each feed can continue where it ends.
                 for book in books:
-                    if have_books_changed or book.name in self._outages:
+                    if have_books_changed or book.name in self._history_error_by_book:
                         history_end_by_stream |= yield from self._warm_up(book, feeds)
 
                 # A book that is no longer served waits for no history.
-                self._outages = {book.name: self._outages[book.name] for book in books if book.name in self._outages}
-                retry_at_s = time.monotonic() + self._report_health()
+                self._history_error_by_book = {
+                    book.name: self._history_error_by_book[book.name]
+                    for book in books
+                    if book.name in self._history_error_by_book
+                }
+                retry_at_s = time.monotonic() + self._report_health_and_get_retry_pause_s()
 
                 feeds = self._feeds_to_run(books, feeds, running_feeds)
                 self._replace_feeds(threads, running_feeds, feeds, history_end_by_stream)
@@ -199,9 +210,11 @@ class BookFeeds(WorkerService):
             make = partial(self._make_runner, name, feeds[name], dict(history_end_by_stream))
             threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
 
-    def _report_health(self) -> float:
+    def _report_health_and_get_retry_pause_s(self) -> float:
         """Report whether a book waits for its history, and return the seconds until that is requested again."""
-        if longest_outage := max(self._outages.values(), key=lambda outage: outage.retry_after_s, default=None):
+        if longest_outage := max(
+            self._history_error_by_book.values(), key=lambda outage: outage.retry_after_s, default=None
+        ):
             return self._health.waiting(SERVICE_NAME, str(longest_outage), retry_after_s=longest_outage.retry_after_s)
         self._health.running(SERVICE_NAME)
         return 0.0
@@ -222,9 +235,9 @@ class BookFeeds(WorkerService):
     def _feeds_awaiting_history(self, books: Sequence[Book], feeds: Mapping[str, Kind]) -> Iterator[str]:
         """Yield the names of the feeds that must not start until a book has received its history."""
         for book in books:
-            if book.name not in self._outages:
+            if book.name not in self._history_error_by_book:
                 continue
-            yield self._outages[book.name].feed
+            yield self._history_error_by_book[book.name].feed
 
             # The book's other feeds of bars wait too, unless they have run before: those may price open positions.
             for name, feed in feeds.items():
@@ -274,11 +287,11 @@ class BookFeeds(WorkerService):
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind]) -> Generator[float, None, Mapping[Stream, Newest]]:
         """Send a book the venues' history if it lacks bars, and return where the history of each stream ends.
 
-        While it sends, this yields the seconds to pause. If a venue is unreachable, the book is added to `_outages`, so
-        that it is tried again.
+        While it sends, this yields the seconds to pause. If a venue is unreachable, the error is kept, so that the
+        book is tried again.
         """
         streams = _bar_streams(book, feeds.values())
-        outage = self._outages.pop(book.name, None)
+        outage = self._history_error_by_book.pop(book.name, None)
         is_desk_warming_up = self._is_desk_warming_up(book)
         lacks_bars = outage is not None or is_desk_warming_up
 
@@ -290,7 +303,7 @@ class BookFeeds(WorkerService):
         try:
             histories = venue_histories(book, book_feeds, time.time_ns(), self._operator)
         except UnreachableError as error:
-            self._outages[book.name] = error
+            self._history_error_by_book[book.name] = error
             if type(error) is not type(outage):  # the first failure, or an outage that has become a refusal of access
                 self._alert(book, "warning", f"the book waits for its history, and keeps trying: {error}")
             return {}
@@ -313,7 +326,7 @@ class BookFeeds(WorkerService):
             self._health,
             stale_s=settings.stale_s,
             on_alert=self._alerts.put,
-            check_split=self._splits.finding,
+            check_split=self._split_checks.request_check,
         )
         runner.resume(history_end_by_stream)
         return runner

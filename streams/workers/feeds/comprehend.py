@@ -33,7 +33,7 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.windows import Windows, sentiment_windows
 from quorum.streams.workers.gateway.rate_limits import Circuit
 
-HOUR_S = 20.0
+SCORING_TIMEOUT_S = 20.0
 """Seconds allowed for scoring one hour's texts about one subject, because the next window has to wait."""
 GROUP = "sentiment-comprehend"
 """Consumer group whose offset metadata stores what was spent."""
@@ -197,7 +197,7 @@ class Measurer:
         """Return Comprehend's score for each text of an hour, and charge the calls to the budget.
 
         `measurement` is the id of the hour's result. Raises OverBudgetError, or the CallError of the first call that
-        fails. An error whose reply is `FREE` has cost nothing.
+        fails. An error that has cost nothing carries `FREE`, the placeholder for an unbilled reply.
         """
         now = self._clock()
         if not self._circuit.admits(now):
@@ -210,7 +210,7 @@ class Measurer:
 
         # The circuit suspends calls while the service keeps failing. All batches of the hour count as one call.
         self._circuit.record_start(measurement, now)
-        deadline_s = time.monotonic() + HOUR_S
+        deadline_s = time.monotonic() + SCORING_TIMEOUT_S
         scores: list[float] = []
         paid_usd = NOTHING
         try:

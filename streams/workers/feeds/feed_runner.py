@@ -137,7 +137,8 @@ class FeedRunnerSink:
             return
 
         self._send(event)
-        self.since[type(event), event.key] = Newest(event.occurred_at, event.id, price_of(event))
+        newest_event_by_stream = self.since  # from which the feed resumes after a failure
+        newest_event_by_stream[type(event), event.key] = Newest(event.occurred_at, event.id, price_of(event))
         self._meter.published(event)
 
     def skip(self, why: str) -> None:
@@ -188,7 +189,11 @@ class FeedRunner(WorkerService):
         on_alert: Callable[[FeedAlert], None] = lambda _: None,
         check_split: CheckSplit = lambda *_: "no shares",
     ) -> None:
-        """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
+        """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1.
+
+        `check_split` says whether a jump in a price is a stock split. Its default, "no shares", means that no book has
+        shares whose count at a broker could tell.
+        """
         self._event_log = event_log
         self._name = name
         self._feed = feed
@@ -214,17 +219,17 @@ class FeedRunner(WorkerService):
     def turns(self) -> Turns:
         """Publish the feed's events. Raises LogError if the log does not accept them."""
         self._sink.resume(*newest_events(self._event_log, self._feed.streams))
-        if isinstance(self._feed, ChargingFeed):
-            self._count_published(self._feed)
+        if isinstance(self._feed, ChargingFeed):  # its source bills for each event, up to a daily cap
+            self._restore_todays_spending(self._feed)
         try:
             with asyncio.Runner() as runner, until_stopped():
                 while True:
                     yield from self._run_feed_once(runner)
         finally:
-            self._meter.forget()
+            self._meter.forget()  # removes this feed's gauges from the metrics
         self._publisher.confirm()
 
-    def _count_published(self, feed: ChargingFeed) -> None:
+    def _restore_todays_spending(self, feed: ChargingFeed) -> None:
         """Show a feed that pays for its events what was published today, so that it can count their cost.
 
         On Kafka, the feed may have run on another machine earlier today, and what it spent there counts toward its cap.

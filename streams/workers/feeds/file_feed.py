@@ -18,7 +18,7 @@ from quorum.archive.import_report import ImportReport
 from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import FilesFeed
-from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
+from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, parse_row
 from quorum.connectors.feeds.texts import TextPublisher, text_event
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_mapping import pick
@@ -145,11 +145,11 @@ class Files:
     async def _publish_new_lines(self, sink: Sink, file: _OpenFile) -> None:
         """Publish the texts in the lines that a file has gained since it was last read."""
         # A rewritten file is read from its start, so all that it has now may have been published before. The publisher
-        # skips such a text if it is over an hour older than the newest at the time of `mark`.
+        # skips such a text if it is over an hour older than the newest that it has published up to now.
         if file.tail.is_rewritten():
-            self._publisher.mark()
+            self._publisher.remember_newest_times()
             file.resent_bytes = file.tail.size
-            file.first_key_by_id = {}
+            file.first_key_by_id = {}  # so that rows which are read again get the same event ids as before
 
         block_offset = file.tail.offset
         for lines in file.tail.blocks():
@@ -164,12 +164,16 @@ class Files:
 
         Raises ArchiveError, ArrowException or UnicodeEncodeError if a row cannot be converted.
         """
-        batch = ImportBatch(self._import_settings, ImportReport(source=file.path.name, kind=self._settings.publish))
+        report = ImportReport(source=file.path.name, kind=self._settings.publish)
+        import_context = ImportBatch(self._import_settings, report)
         raw_table = record_table(list(rows.values()), list(rows))
-        columns = pick(raw_table, batch)  # under the archive's names
+        columns = pick(raw_table, import_context)  # selects the mapped columns, under the archive's names
         if not self._import_settings.key:  # a column has the keys, perhaps several in a row
-            columns = one_row_per_key(columns, batch)
-        return text_batch(with_times(columns, batch), batch, file.first_key_by_id).table
+            columns = one_row_per_key(columns, import_context)
+        columns_with_times = with_times(columns, import_context)
+
+        # A text that comes again under another subject needs another event id, so each one's first subject is kept.
+        return text_batch(columns_with_times, import_context, file.first_key_by_id).table
 
     def _publish_rows(self, sink: Sink, file: _OpenFile, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
@@ -217,7 +221,8 @@ def _parse_lines(
             sink.refuse(f"{file.path}:{line_number}: the line is longer than {MAX_LINE_BYTES:,} bytes")
             continue
         try:
-            if text.strip() and (record := record_of(file.tail, text)) is not None:
+            # `file.tail` knows the file's format and CSV header. Blank lines and the header itself give no row.
+            if text.strip() and (record := parse_row(file.tail, text)) is not None:
                 yield line_number, record
         except ValueError as error:  # includes UnicodeDecodeError
             reason = "not valid UTF-8" if isinstance(error, UnicodeDecodeError) else str(error)

@@ -29,42 +29,46 @@ class SplitEvidence:
 
     def __init__(self, event_log: EventLog) -> None:
         self._log = event_log
-        self._open_questions: dict[str, int] = {}
+        self._suspected_split_at_by_instrument: dict[str, int] = {}
         """The time of the suspicious price that a feed has asked about, by instrument."""
         self._findings: dict[str, tuple[int, SplitFinding]] = {}
         self._next_refresh_s = 0.0
 
-    def finding(self, instrument_id: str, at: int) -> SplitFinding | None:
-        """Return whether an instrument's price at the time `at` is a split, as far as is known.
+    def request_check(self, instrument_id: str, at: int) -> SplitFinding | None:
+        """Ask the next `refresh` to check whether an instrument's price jumped at `at` because of a stock split.
 
-        Each call also asks the next `refresh` to look again. Until one has, return None.
+        Return the result of the last check of that price, or None if there has been none.
         """
-        self._open_questions[instrument_id] = at
+        self._suspected_split_at_by_instrument[instrument_id] = at
         checked_price_at, finding = self._findings.get(instrument_id, (0, None))
         return finding if checked_price_at == at else None
 
     def refresh(self, books: Sequence[Book]) -> None:
-        """Read the log for the questions that feeds have asked since the last time."""
-        if not self._open_questions or time.monotonic() < self._next_refresh_s:
+        """Check in the log the suspected stock splits that feeds have reported since the last time."""
+        if not self._suspected_split_at_by_instrument or time.monotonic() < self._next_refresh_s:
             return
         self._next_refresh_s = time.monotonic() + EVERY_S
-        while self._open_questions:
-            instrument_id, price_at = self._open_questions.popitem()
+        while self._suspected_split_at_by_instrument:
+            instrument_id, price_at = self._suspected_split_at_by_instrument.popitem()
             books_trading_it = [
                 book for book in books if any(instrument.id == instrument_id for instrument in book.instruments)
             ]
-            self._findings[instrument_id] = price_at, self._look_for_proof(books_trading_it, instrument_id, price_at)
+            self._findings[instrument_id] = (
+                price_at,
+                self._check_suspected_split(books_trading_it, instrument_id, price_at),
+            )
 
-    def _look_for_proof(self, books: Sequence[Book], instrument_id: str, price_at: int) -> SplitFinding:
+    def _check_suspected_split(self, books: Sequence[Book], instrument_id: str, price_at: int) -> SplitFinding:
         """Return whether the log shows that a price which looks like a split is a real move.
 
         "no split" means that it does. "unconfirmed" means that a book holds shares and nothing proves it yet, or that
-        the log cannot be read. "no shares" means that no book holds shares that a broker counts.
+        the log cannot be read. "no shares" means that no book holds shares at a broker whose count Quorum can read.
         """
         try:
+            # An operator who resumes the book after the suspicious price thereby confirms that price.
             if any(self._is_resumed(book, price_at) for book in books):
                 return "no split"
-            holding_books = [book for book in books if self._has_counted_shares(book, instrument_id)]
+            holding_books = [book for book in books if self._holds_shares_at_broker(book, instrument_id)]
             if any(self._broker_confirms_position(book, instrument_id, price_at) for book in holding_books):
                 return "no split"
         except LogError as error:
@@ -89,7 +93,7 @@ class SplitEvidence:
         alerts = self._latest_events("alerts", book.name) if resumes else []
         return any(has_lifted_all(resume, alerts) for resume in resumes)
 
-    def _has_counted_shares(self, book: Book, instrument_id: str) -> bool:
+    def _holds_shares_at_broker(self, book: Book, instrument_id: str) -> bool:
         """Return whether a book holds an instrument in an account whose shares Quorum's executor counts."""
         account = book.accounts.get(venue_of(instrument_id))
         if account is None or account.kind == "own":

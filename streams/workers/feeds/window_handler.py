@@ -203,13 +203,14 @@ class WindowHandler(Handler):
         if not processor.needs_end_offsets:
             return
 
-        # An interval is over, but other partitions may still have records of it.
+        # An interval is over, but other partitions may still have records of it. The first reading of their ends
+        # says which records count as written, and the second how far to read so that no older one is missed.
         earlier_end_offsets = end_offsets = self._read_end_offsets()
         is_historical = self._clock() - processor.newest_observed_at > LATENESS_NS
         if is_historical:  # a producer of old records needs a moment to write to all partitions
             time.sleep(SETTLE_S)
             end_offsets = self._read_end_offsets()
-        yield from processor.set_end_offsets(earlier_end_offsets, end_offsets)
+        yield from processor.emit_windows_within_end_offsets(earlier_end_offsets, end_offsets)
 
     def _read_end_offsets(self) -> dict[PartitionId, int]:
         """Return where the partitions end, including the records that an open transaction hides. Raises KafkaError."""

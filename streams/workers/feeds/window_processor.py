@@ -68,10 +68,10 @@ class WindowProcessor:
         """When the newest record of each partition was observed."""
         self._end_offsets: Mapping[PartitionId, int] = {}
         """Where the partitions ended when they were last looked up."""
-        self._earlier_end_offsets: Mapping[PartitionId, int] = {}
+        self._end_offsets_at_first_lookup: Mapping[PartitionId, int] = {}
         """Where they ended a moment before that."""
         self._all_written_until = 0
-        """The time of the newest record before `_earlier_end_offsets`. All older ones lie before `_end_offsets`."""
+        """The time of the newest record written before the first lookup. All older ones lie before `_end_offsets`."""
         self._truncated_partitions: set[PartitionId] = set()
         """The partitions whose beginning is lost: intervals that began before their first record are incomplete."""
 
@@ -139,12 +139,12 @@ class WindowProcessor:
 
     @property
     def needs_end_offsets(self) -> bool:
-        """Whether a time window is over, but its results must wait for a call of `set_end_offsets`."""
+        """Whether a time window is over, but its results wait for `emit_windows_within_end_offsets`."""
         is_window_over = self._windows.next_over_at <= self.newest_observed_at
         # While a partition has not been read up to the ends that are known, newer ends would not help.
         return is_window_over and not self._lagging_partitions()
 
-    def set_end_offsets(
+    def emit_windows_within_end_offsets(
         self, earlier_end_offsets: Mapping[PartitionId, int], end_offsets: Mapping[PartitionId, int]
     ) -> Iterator[Event]:
         """Store where the partitions end, and yield the results of the time windows that are complete.
@@ -152,8 +152,9 @@ class WindowProcessor:
         A producer writes to its partitions one after another. So the ends are looked up twice, a moment apart: once a
         record lies before `earlier_end_offsets`, all older ones are taken to lie before `end_offsets`.
         """
+        # Every record read so far was written before the first lookup, so that holds for the newest of them too.
         self._all_written_until = self.newest_observed_at
-        self._earlier_end_offsets = earlier_end_offsets
+        self._end_offsets_at_first_lookup = earlier_end_offsets
         self._end_offsets = end_offsets
         return self._emit_complete_windows()
 
@@ -207,9 +208,10 @@ class WindowProcessor:
         newest_observed_at = self._observed_at_by_partition.get(partition, 0)
         self._observed_at_by_partition[partition] = max(newest_observed_at, event.observed_at)
 
-        # This record may have been written before the partitions' ends were last looked up. All older records then
-        # lie before those ends too, so windows up to its time are complete once the ends are reached.
-        was_written_before_lookup = offset < self._earlier_end_offsets.get(partition, 0)
+        # The partitions' ends are looked up twice, a moment apart. If this record was there at the first lookup, its
+        # producer had written all older ones by the second. So windows up to its time are complete once the partitions
+        # have been read to those ends.
+        was_written_before_lookup = offset < self._end_offsets_at_first_lookup.get(partition, 0)
         if was_written_before_lookup:
             self._all_written_until = max(self._all_written_until, event.observed_at)
         self._windows.add(event, partition, offset)

@@ -185,7 +185,14 @@ def sentiment_windows(extra_measure: Measure | None = None) -> Windows:
     """
     text_types = (TweetPosted, NewsPublished)
     score = partial(_score_texts, extra_measure)
-    return Windows((INTERVAL_NS,), text_types, "observed_at", lambda text: [text_row(text)], list, score)
+    return Windows(
+        intervals_ns=(INTERVAL_NS,),
+        event_types=text_types,
+        time_field="observed_at",
+        rows_of=lambda text: [text_row(text)],
+        empty_rows=list,
+        results_of=score,
+    )
 
 
 def _score_texts(extra_measure: Measure | None, rows: list[Row], _key: str, _interval_ns: int) -> Iterator[Event]:

@@ -56,8 +56,10 @@ class AnswerCache:
         if (request.book, request.model) in self._uncacheable_models:
             return None
 
-        # In a masked portfolio, the same names may stand for other instruments the next time.
-        if request.instrument == PORTFOLIO and masked_close(request):
+        # An anonymized prompt hides the real names and prices. If it is about the whole portfolio, the same made-up
+        # names may stand for other instruments the next time.
+        hidden_price = masked_close(request)  # the real last price; None unless the prompt is anonymized
+        if request.instrument == PORTFOLIO and hidden_price:
             return None
 
         try:
@@ -65,7 +67,7 @@ class AnswerCache:
         except Exception:  # noqa: BLE001 - this request fails when its model is asked, without affecting others
             return None
         parameters_digest = self._parameters[request.book][request.model]
-        return CacheKey(request.model, parameters_digest, prompt_digest, masked_close(request))
+        return CacheKey(request.model, parameters_digest, prompt_digest, hidden_price)
 
     def add(self, key: CacheKey, verdict: VerdictGiven) -> None:
         """Cache an answer, and evict the least recently used one if the cache is full. A reused answer is ignored."""

@@ -62,7 +62,7 @@ class Answering:
         self._on_finished = on_finished
         self._alerts: SimpleQueue[AlertRaised] = SimpleQueue()
         self.accounts = {book.name: BudgetAccount(book, self._alerts.put, clock) for book in books if book.asks_outside}
-        self.outside = {
+        self.outside_models = {
             (name, model): voter
             for name, account in self.accounts.items()
             for model, voter in outside(account.book, account.budget, account.record_call, clock).items()
@@ -77,14 +77,14 @@ class Answering:
             for circuit in limits.circuits:
                 self._books_by_circuit.setdefault(circuit, set()).add(book_name)
         offline = {(book.name, model): voter for book in books for model, voter in voters(book).items()}
-        self._calls = ConcurrentCalls(offline | self.outside, clock, limits_by_model)
+        self._calls = ConcurrentCalls(offline | self.outside_models, clock, limits_by_model)
 
         self._unfinished_ids: set[str] = set()
         self._answered_ids: OrderedDict[str, None] = OrderedDict()
         self._unpublished_verdicts: list[Verdict] = []
         self._deferred_requests: list[VerdictRequested] = []
         """Requests that wait for their book's account to open, or for the answer to an identical question."""
-        self._key_by_running_request: dict[str, CacheKey] = {}
+        self._cache_key_by_running_request: dict[str, CacheKey] = {}
         """The cache keys of the outside calls under way."""
         self._request_by_key: dict[CacheKey, str] = {}
         self._alerted_circuits: set[Circuit] = set()
@@ -100,7 +100,7 @@ class Answering:
             return BUSY_WAIT_S
         return IDLE_WAIT_S
 
-    def is_account_open(self, book: str) -> bool:
+    def has_spending_log(self, book: str) -> bool:
         """Return whether this gateway has the log that records a book's paid calls, and so may make such calls."""
         return self.accounts[book].log is not None
 
@@ -127,8 +127,8 @@ class Answering:
     def ask(self, request: VerdictRequested) -> None:
         """Start answering a request, from the cache or by calling its model. A later `step` publishes the verdict."""
         self._unfinished_ids.add(request.id)
-        if (request.book, request.model) in self.outside:
-            self._ask_outside(request)
+        if (request.book, request.model) in self.outside_models:
+            self._ask_outside_model_or_cache(request)
         else:
             self._calls.ask(request)
 
@@ -139,6 +139,7 @@ class Answering:
 
     def step(self) -> None:
         """Start the calls that are possible now, and publish what has been answered or has failed."""
+        # The gateway also searches the books' documents for passages to show to the voters.
         if search_results := self.searching.answers():
             self._publish_events(search_results)
 
@@ -146,11 +147,11 @@ class Answering:
         deferred_requests = self._deferred_requests
         self._deferred_requests = []
         for request in deferred_requests:
-            self._ask_outside(request)
+            self._ask_outside_model_or_cache(request)
 
         # The models' clients retry by themselves, and those calls count against the rate limits too.
-        for account in self.accounts.values():
-            for call in account.take_retries():
+        for budget_account in self.accounts.values():
+            for call in budget_account.take_retries():
                 self._calls.record_call((call.book, call.model), call.observed_at)
 
         self._publish_verdicts([*self._unpublished_verdicts, *self._calls.answers()])
@@ -168,33 +169,33 @@ class Answering:
             self._release_key(request_id)
 
     def drain(self) -> None:
-        """Wait up to `DRAIN_S` for outside calls under way, and publish their answers, which are already paid for.
+        """Wait up to `DRAIN_S` for model calls under way, and publish their answers, which are already paid for.
 
-        Only calls whose answers can be cached are waited for.
+        Only calls with a cache key are tracked, so others are not waited for.
         """
         deadline_s = time.monotonic() + DRAIN_S
-        while self._key_by_running_request and time.monotonic() < deadline_s:
+        while self._cache_key_by_running_request and time.monotonic() < deadline_s:
             self._publish_verdicts(self._calls.answers())
             time.sleep(BUSY_WAIT_S)
 
     def close(self) -> None:
         """End the models' processes."""
         self.searching.close()
-        close_clients(self.outside.values())
+        close_clients(self.outside_models.values())
 
-    def _ask_outside(self, request: VerdictRequested) -> None:
-        """Ask the outside model, or reuse a known answer. Hold the request if neither is possible yet."""
+    def _ask_outside_model_or_cache(self, request: VerdictRequested) -> None:
+        """Ask the outside model, or reuse a known answer. Defer the request if neither is possible yet."""
         if request.id in self._answered_ids:
             self._finish(request.id)
             return
         if request.deadline_at <= self._clock():
             self._calls.ask(request)  # fails it, as its deadline has passed
             return
-        if not self.is_account_open(request.book):
+        if not self.has_spending_log(request.book):  # until then, a paid call could not be counted against the budget
             self._deferred_requests.append(request)
             return
 
-        key = self._key_by_running_request.get(request.id) or self._cache.key(request)
+        key = self._cache_key_by_running_request.get(request.id) or self._cache.key(request)
         if key is None:  # its answer cannot be cached
             self._calls.ask(request)
             return
@@ -209,7 +210,7 @@ class Answering:
         # Of several identical questions only the first is paid for. The others wait for its answer to be cached.
         first_request_id = self._request_by_key.setdefault(key, request.id)
         if first_request_id == request.id:
-            self._key_by_running_request[request.id] = key
+            self._cache_key_by_running_request[request.id] = key
             self._calls.ask(request)
         else:
             self._deferred_requests.append(request)
@@ -258,7 +259,7 @@ class Answering:
 
     def _release_key(self, request_id: str) -> CacheKey | None:
         """Stop holding back questions identical to an ended request. Return the request's cache key, if any."""
-        key = self._key_by_running_request.pop(request_id, None)
+        key = self._cache_key_by_running_request.pop(request_id, None)
         if key is not None:
             del self._request_by_key[key]
         return key
@@ -288,7 +289,7 @@ class Answering:
                 self._alerted_circuits.add(circuit)
                 text = f"calls to {circuit.endpoint} are paused: {circuit.reason}; the last: {circuit.last_failure}"
                 for book in sorted(books):
-                    if self.is_account_open(book):  # otherwise another gateway serves the book
+                    if self.has_spending_log(book):  # only the gateway that serves a book has that log
                         self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, "warning", text))
 
     def circuit_states(self) -> dict[str, str]:

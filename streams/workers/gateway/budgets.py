@@ -93,7 +93,7 @@ class BudgetAccount:
         # The alert's id is derived from this text, so a repeat is recognized.
         level = "reached" if alert.reached else "near"
         cause = f"{self.book.name}/{alert.model}/{alert.span}/{period_number}/{level}"
-        if alert.lacks_consent:
+        if alert.lacks_consent:  # a paid model is not asked at all, because the user has set no budget for it
             cause += "/without-consent"
         severity: Severity = "critical" if alert.reached else "warning"
         self._alert(alert_of(self.book.name, cause, now, severity, alert.text))

@@ -141,7 +141,10 @@ class CallLogs:
     """
 
     def __init__(self, kafka: Kafka, accounts: Mapping[str, BudgetAccount], clock: Callable[[], int]) -> None:
-        """`accounts` are those of all books, by name. Each gets its partition's log while this gateway has that."""
+        """`accounts` track what each book spends on models, by its name.
+
+        While a book's partition is assigned to this gateway, its account writes to that partition's log of calls.
+        """
         self._kafka = kafka
         self._accounts = accounts
         self._clock = clock
@@ -151,6 +154,7 @@ class CallLogs:
         self._next_read_offsets: dict[int, int] = {}
         self._generation_by_opening_partition: dict[int, int] = {}
         self._generation = 0
+        """Numbers the takeovers, so that the result of one is ignored if its partition was reassigned meanwhile."""
         self._takeover_requests: SimpleQueue[tuple[int, list[int]] | None] = SimpleQueue()
         """Each request is a generation with its partitions. None ends the background thread."""
         self._opened: SimpleQueue[OpenedLogs | Exception] = SimpleQueue()

@@ -160,6 +160,7 @@ class ConcurrentCalls:
                 model.hanging += 1
                 self._finish_call(model, request, failed(request, "timeout", latency_ms(request, now)), worked=False)
             else:
+                # The request was still queued. `NO_TURN` is the message that says that its model was never called.
                 self._fail(request, "timeout", NO_TURN)
 
     def _finish_call(
@@ -255,7 +256,8 @@ def _is_usable_answer(verdict: Verdict) -> bool | None:
 
     A refusal, or a reply that cannot be parsed, cannot be counted.
     """
-    if not is_answer(verdict):
+    has_replied = is_answer(verdict)  # also true of a refusal or an unparsable reply, which are `VerdictFailed`
+    if not has_replied:
         return None
     return not isinstance(verdict, VerdictFailed)
 

@@ -205,7 +205,7 @@ class KafkaGateway(WorkerService):
     def _start_request(self, request: VerdictRequested, position: _RecordPosition) -> None:
         """Start answering a request, and remember its record so that the offset can be committed afterwards."""
         self._records_by_request.setdefault(request.id, []).append(position)
-        is_outside_model = (request.book, request.model) in self._answering.outside
+        is_outside_model = (request.book, request.model) in self._answering.outside_models
         if self._is_rehearsal:
             self._answering.add_verdict(self._replay(request))
         elif is_outside_model and position.partition != partition_of(request.book):

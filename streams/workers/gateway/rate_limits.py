@@ -181,7 +181,8 @@ def endpoint_of(model: ModelSettings) -> str:
 def model_limits_of(books: Sequence[Book]) -> dict[tuple[str, str], ModelLimits]:
     """Return the concurrency limit, rate limit and circuit breakers of each outside model, by (book, model name).
 
-    Models with the same endpoint and id share a circuit breaker.
+    Models with the same endpoint and id share a circuit breaker for failed calls. A paid model has a second one, which
+    pauses it if it keeps giving unusable answers, since each of those costs money.
     """
     outside_models = {
         (book.name, name): model for book in books for name, model in book.models.items() if model.is_outside

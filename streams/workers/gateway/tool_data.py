@@ -1,4 +1,4 @@
-"""The data behind the tools of a live book: its journal, and its decisions on texts. Both are read when needed."""
+"""The data behind the tools of a live book: its journal, and which texts it has vetted. Both are read when needed."""
 
 from contextlib import closing
 
@@ -28,34 +28,37 @@ class _ToolDataReader:
     """Keeps the history that a book's tools look into up to date from the event log."""
 
     def __init__(self, event_log: EventLog, book: Book, now: int) -> None:
+        """Prepare to read the book's journal, and which of its texts were vetted. Nothing is read yet."""
+        # This holds the market data and news that tools may look up, and calls `_catch_up` before each lookup.
         self.history = Known(book, self._catch_up)
         since = max(0, now - self.history.reach_ns)
         self._journal = event_log.tail(JOURNAL, book.name, since)
-        self._news_decisions = event_log.tail(TOPIC_OF[NewsVetted], book.name, since)
-        self._unapplied_decisions: list[Event] = []
-        self._read_for_seq = -1
+        self._vetting_results = event_log.tail(TOPIC_OF[NewsVetted], book.name, since)
+        self._unapplied_vetting_results: list[Event] = []
+        self._last_caught_up_seq = -1
+        """The `seq` of the last request for which the log was read; -1 before the first."""
 
     def _catch_up(self, history: Known, request: VerdictRequested) -> None:
         """Bring `history`, the data that a voter's tools look up, up to date before a lookup for `request`.
 
         The log is read only once for all questions that one journal record causes.
         """
-        if request.seq <= self._read_for_seq:
+        if request.seq <= self._last_caught_up_seq:
             return
 
-        # Decisions on texts are read before the journal and applied after it, so that none lacks its text.
+        # The results of vetting are read before the journal and applied after it, so that none lacks its text.
         # Both readers are closed until the next request. They keep their positions, and then connect again.
-        with closing(self._news_decisions), closing(self._journal):
-            for events in self._news_decisions.catch_up():
-                self._unapplied_decisions += (
+        with closing(self._vetting_results), closing(self._journal):
+            for events in self._vetting_results.catch_up():
+                self._unapplied_vetting_results += (
                     event for event in events if type(event) in (NewsVetted, NewsDiscarded, NewsFlagged)
                 )
             for records in self._journal.catch_up():
                 history.read(records)
-        for decision in self._unapplied_decisions:
-            history.derived(decision)  # shows a vetted text to the tools, or hides a flagged one
+        for vetting_result in self._unapplied_vetting_results:
+            history.derived(vetting_result)  # shows a vetted text to the tools, or hides a flagged one
 
         # Drop what is older than the tools look back, with a day's margin for earlier questions that are still open.
         history.forget(request.observed_at - history.reach_ns - NS_PER_DAY)
-        self._unapplied_decisions = []
-        self._read_for_seq = request.seq
+        self._unapplied_vetting_results = []
+        self._last_caught_up_seq = request.seq

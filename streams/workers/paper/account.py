@@ -58,7 +58,7 @@ Order = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApp
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of records kept while the desk is behind. Later ones are read again once it catches up."""
-MAX_UNSEEN_ROWS = 1_000
+MAX_BUFFERED_MARKET_EVENTS = 1_000
 """Maximum number of market events buffered while the simulated exchange has no working orders.
 
 Any other kind of journal record also flushes the buffer to the exchange.
@@ -94,7 +94,9 @@ class PaperState(msgspec.Struct, frozen=True):
     offsets: Offsets
     ended: list[str] = []
     unbooked: dict[str, int] = {}
+    """Checksums of the answers that the journal has not shown yet, by id."""
     knows_unbooked: bool = False
+    """Whether those checksums are complete."""
     commanded_at: int = 0
     has_own_executor: bool = False
 
@@ -113,7 +115,8 @@ class PaperBook:
         self.has_own_executor = False
         """Whether the journal has shown that a program of the user's executes the book's orders."""
         self._exchange: SimulatedExchange | None = None
-        self._settings = ""
+        self._settings_text = ""
+        """The book's settings as text, for the snapshot."""
         if book is not None:
             self._apply_settings(book)
         self.seq = 0
@@ -131,7 +134,9 @@ class PaperBook:
         self._commanded_at = 0
         """Time of an operator's command on which the desk has yet to decide; 0 if there is none."""
         self._desk_seq = 0
+        """The last record that the desk has processed, according to its progress report."""
         self._desk_order_count = 0
+        """How many orders and cancels the desk has sent up to that record."""
         self._waiting_records = deque[tuple[int, Event]]()
         """Journal records that the exchange has not processed yet, each after its Kafka offset."""
         self._waiting_orders: dict[str, tuple[int, Order]] = {}
@@ -139,10 +144,10 @@ class PaperBook:
         self._pending_answers: list[tuple[int, int, Answer]] = []
         """A heap of unpublished answers, each after its time and a serial number."""
         self._answer_count = 0
-        self._unseen_rows: list[Event] = []
+        self._buffered_market_events: list[Event] = []
         """Market events up to `seq` that the exchange has not seen yet, because no order needs them."""
-        self._rows_shown_early = 0
-        """The number of market events that the exchange has seen before the journal had them."""
+        self._market_events_fed_ahead = 0
+        """How many market events `advance_exchange` has fed to the exchange that are yet to come in the journal."""
         self._published_ids: set[str] = set()
         """Answers that were published before a restart, and that the exchange has not generated again since."""
         self._orders_with_published_end: set[str] = set()
@@ -164,16 +169,16 @@ class PaperBook:
 
     def _store_settings(self, book: Book) -> None:
         """Keep what the account itself needs of a book's settings. The exchange is not touched."""
-        self._settings = settings_of(book)
+        self._settings_text = settings_of(book)
         self._has_accounts = bool(book.accounts)
         self._instrument_ids = tuple(instrument.id for instrument in book.instruments)
 
     @property
-    def _has_real_executor(self) -> bool:
+    def _is_traded_by_other_executor(self) -> bool:
         """Whether another executor trades this live book, so that the paper account only counts its orders."""
         return self._is_live and (self._has_accounts or self.has_own_executor)
 
-    def _detect_own_executor(self, record: Event) -> None:
+    def _stop_simulating_if_own_executor(self, record: Event) -> None:
         """Stop answering for good if a record shows that another executor trades the book."""
         if self._is_live and not self.has_own_executor and shows_real_executor(record):
             self.has_own_executor = True
@@ -191,7 +196,10 @@ class PaperBook:
     # Inputs
 
     def add_record(self, offset: int, record: Event) -> None:
-        """Queue a journal record, read at Kafka's `offset`. Raises KafkaError if records before it are missing."""
+        """Queue a journal record, read at Kafka's `offset`. Raises KafkaError if records before it are missing.
+
+        If the record shows that the user's own executor trades the book, the simulation stops for good.
+        """
         last_seq = self.seq
         if self._waiting_records:
             _, last_record = self._waiting_records[-1]
@@ -211,7 +219,7 @@ class PaperBook:
             self.reread_from = offset
             return
         self._waiting_records.append((offset, record))
-        self._detect_own_executor(record)
+        self._stop_simulating_if_own_executor(record)
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:
         """Add an order or a cancel from the record at `offset`, written at `sent_at`. Duplicates are ignored."""
@@ -238,13 +246,13 @@ class PaperBook:
         As in a replay, the exchange then sees `row` before the desk does, and skips it when it arrives in the journal.
         So the caller must journal nothing else before that event.
         """
-        self._show_unseen_rows()
+        self._feed_buffered_market_events()
         if row is None:
             self._run_exchange_until(now)
         else:
-            self._unseen_rows.append(row)
-            self._show_unseen_rows()
-            self._rows_shown_early += 1
+            self._buffered_market_events.append(row)
+            self._feed_buffered_market_events()
+            self._market_events_fed_ahead += 1
         self.now = max(self.now, now)
 
     @property
@@ -270,8 +278,10 @@ class PaperBook:
             self._process_records([order for _, order in self._waiting_orders.values() if order.seq <= self._desk_seq])
 
             # Market events can wait while no order could fill, because showing them in bulk is cheaper.
-            if self._unseen_rows and (self.exchange.working or len(self._unseen_rows) > MAX_UNSEEN_ROWS):
-                self._show_unseen_rows()
+            if self._buffered_market_events and (
+                self.exchange.working or len(self._buffered_market_events) > MAX_BUFFERED_MARKET_EVENTS
+            ):
+                self._feed_buffered_market_events()
 
     @property
     def is_missing_orders(self) -> bool:
@@ -334,24 +344,26 @@ class PaperBook:
             self._waiting_records.popleft()
 
             if type(record) is BookChangeRequested:
-                self._show_unseen_rows()  # they still fall under the old settings
+                self._feed_buffered_market_events()  # they still fall under the old settings
                 self._apply_settings_answer(record.seq)
             elif type(record) not in MARKET_EVENTS:
                 self._apply_record(record)
-            elif self._rows_shown_early:  # by `advance_exchange`
-                self._rows_shown_early -= 1
+            elif self._market_events_fed_ahead:  # the exchange has had this event already, from `advance_exchange`
+                self._market_events_fed_ahead -= 1
             else:
-                self._unseen_rows.append(record)
+                self._buffered_market_events.append(record)
             self.seq = record.seq
             self.now = record.observed_at
 
             # An order must meet the prices that the desk saw when it decided.
             if record.seq in orders_by_seq:
-                self._show_unseen_rows()
+                self._feed_buffered_market_events()
                 self._execute(orders_by_seq.pop(record.seq))
-            self._backdate_cancels(record)
 
-    def _backdate_cancels(self, record: Event) -> None:
+            # A book that was paused while its desk was down must open nothing as the desk catches up.
+            self._backdate_entry_cancels_to_command(record)
+
+    def _backdate_entry_cancels_to_command(self, record: Event) -> None:
         """Date the cancels of entry orders back to an operator's command, until the desk has acted on that command.
 
         So a book that was paused while its desk was down opens nothing when the desk catches up.
@@ -364,13 +376,16 @@ class PaperBook:
             self._commanded_at = 0
 
     def _apply_record(self, record: Event) -> None:
-        """Run the exchange up to a record that is not market data. Then charge a funding rate, or check an answer."""
-        self._show_unseen_rows()
+        """Run the exchange up to a record that is not market data. Then charge funding, or check a fill.
+
+        Fills and other order events in the journal are compared with those that the exchange gave.
+        """
+        self._feed_buffered_market_events()
         self._run_exchange_until(record.observed_at)
 
         if type(record) is FundingSettled:
             self._queue_answers(self.exchange.on_funding(record))
-        elif isinstance(record, Answer) and not self._has_real_executor:
+        elif isinstance(record, Answer) and not self._is_traded_by_other_executor:
             self._check_booked_answer(record)
 
     def _check_booked_answer(self, answer: Answer) -> None:
@@ -398,7 +413,7 @@ class PaperBook:
     def _execute(self, orders: Iterable[Order]) -> None:
         """Send waiting orders to the simulated exchange. Those of a book with a real executor are only counted."""
         for order in orders:
-            if not self._has_real_executor:
+            if not self._is_traded_by_other_executor:
                 # A `ReleaseRequested` is left out, because only a real book writes a position off.
                 if isinstance(order, CorporateActionApplied):
                     self._queue_answers(self.exchange.on_action(order))
@@ -409,10 +424,10 @@ class PaperBook:
             del self._waiting_orders[order.id]
             self.orders += 1
 
-    def _show_unseen_rows(self) -> None:
+    def _feed_buffered_market_events(self) -> None:
         """Show the exchange the market events that it has not seen, and emit the answers that fall due in between."""
-        rows = self._relevant_rows(self._unseen_rows) if self._unseen_rows else []
-        self._unseen_rows = []
+        rows = self._relevant_rows(self._buffered_market_events) if self._buffered_market_events else []
+        self._buffered_market_events = []
         if not rows:
             return
 
@@ -474,16 +489,19 @@ class PaperBook:
         """Queue the exchange's fills and other answers for release at their time, unless published before a restart.
 
         Each one's checksum is kept in `unbooked`, for comparison when the answer comes back in the journal.
+        If another executor trades the book, all answers are dropped.
         """
         for answer in cast("Iterable[Answer]", answers):
-            if self._has_real_executor:  # drop even simulated interest, which a real account does not earn
+            if self._is_traded_by_other_executor:  # drop even simulated interest, which a real account does not earn
                 continue
             self.unbooked[answer.id] = _checksum(answer)
-            if self._claim_answer(answer):
+
+            # After a restart, the exchange repeats answers that were published before. Each is expected once.
+            if self._check_off_and_is_unpublished(answer):
                 self._answer_count += 1
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 
-    def _claim_answer(self, answer: Answer) -> bool:
+    def _check_off_and_is_unpublished(self, answer: Answer) -> bool:
         """Return whether a fill or another answer of the exchange still has to be published.
 
         After a restart, the exchange generates answers again that were published before. Each comes only once more,
@@ -524,7 +542,7 @@ class PaperBook:
             requests=self.exchange.working,
         )
 
-    def difference(self, cause: str, text: str, advice: str, now: int) -> DifferenceFound:
+    def halting_event(self, cause: str, text: str, advice: str, now: int) -> DifferenceFound:
         """Return a `DifferenceFound` event, which halts the book.
 
         An alert is not used, because the topic `alerts` is shared with books that trade real money.
@@ -537,7 +555,7 @@ class PaperBook:
     def halt_after_failure(self, error: Exception, now: int) -> DifferenceFound:
         """Return the event that halts a book whose paper account has failed and executes nothing until a restart."""
         text = f"paper orders are no longer executed: {error}"
-        return self.difference(f"{self.seq}/stopped", text, "Restart the executor.", now)
+        return self.halting_event(f"{self.seq}/stopped", text, "Restart the executor.", now)
 
     def release(self, now: int) -> list[Answer]:
         """Remove and return the pending fills and other order events that are due by `now`, in ns, in order of time."""
@@ -550,17 +568,18 @@ class PaperBook:
     def mark_produced(self, produced: Sequence[Answer]) -> None:
         """Register the fills and other order events published since the snapshot, so that they are not repeated."""
         for answer in produced:
-            self._detect_own_executor(answer)
+            self._stop_simulating_if_own_executor(answer)
         self._published_ids.update(answer.id for answer in produced)
         self._orders_with_published_end.update(
             answer.order for answer in produced if isinstance(answer, OrderAnswer) and ends_order(answer)
         )
 
-        # Some of them were still pending in the snapshot. A sorted list is a valid heap.
+        # Some of them were still pending in the snapshot, and are checked off and dropped here.
+        # A sorted list is a valid heap.
         self._pending_answers = [
             (due_at, number, answer)
             for due_at, number, answer in sorted(self._pending_answers, key=itemgetter(0, 1))
-            if self._claim_answer(answer)
+            if self._check_off_and_is_unpublished(answer)
         ]
 
     # Snapshots
@@ -591,9 +610,9 @@ class PaperBook:
 
     def saved(self, next_offsets: Offsets) -> AccountSaved:
         """Return the state as an event. `next_offsets` is how far the topics were read; waiting records are reread."""
-        self._show_unseen_rows()
+        self._feed_buffered_market_events()
         state = PaperState(
-            settings=self._settings,
+            settings=self._settings_text,
             exchange=self.exchange.snapshot(),
             orders=self.orders,
             desk_seq=self._desk_seq,
@@ -632,11 +651,15 @@ class PaperBook:
         self.orders = state.orders
         self._desk_seq = state.desk_seq
         self._desk_order_count = state.desk_orders
-        pending_answers = cast("Iterable[Answer]", map(decode_trusted, state.held))
-        self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(pending_answers)]
-        self._answer_count = len(state.held)
 
-        # An older version saved no checksums.
+        # These fills and other answers of the exchange were waiting for their time to be published.
+        encoded_answers = state.held
+        pending_answers = cast("Iterable[Answer]", map(decode_trusted, encoded_answers))
+        self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(pending_answers)]
+        self._answer_count = len(encoded_answers)
+
+        # `unbooked` has, by id, a checksum of each answer that has not come back in the journal yet. An older version
+        # saved none, so `knows_unbooked` says whether they are complete.
         self.unbooked = state.unbooked or {answer.id: _checksum(answer) for _, _, answer in self._pending_answers}
         self._has_all_checksums = state.knows_unbooked
         self._published_ids = set(state.produced)
@@ -658,12 +681,15 @@ class PaperBook:
         self._apply_settings(desk.book)
         self.seq = runner.seq
         self.now = runner.now
-        self.orders = runner.orders
+        order_count = runner.orders
+        self.orders = order_count
         self._desk_seq = runner.seq
-        self._desk_order_count = runner.orders
+        self._desk_order_count = order_count
+
+        # If the desk has seen that the user's program or a real account executes its orders, nothing is simulated.
         self.has_own_executor |= desk.has_seen_real_executor
 
-        if not self._has_real_executor:
+        if not self._is_traded_by_other_executor:
             snapshot, canceled = rebuild_exchange(desk, open_orders, now)
             self.exchange.restore(snapshot)
             self._queue_answers(canceled)

@@ -464,7 +464,7 @@ class PaperExecutor(WorkerService):
             log.critical("ignored orders that no desk has sent", extra={"book": book.name, "orders": unexpected})
             text = f"{len(unexpected)} orders do not follow from the journal and are not executed"
             advice = f"Check who can write to {ORDERS}."
-            self._write(PAPER_FILLS, [book.difference(unexpected[0], text, advice, self._clock())])
+            self._write(PAPER_FILLS, [book.halting_event(unexpected[0], text, advice, self._clock())])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
         """Replay the journal records that an account has not processed, and yield what the desk sends to executors."""

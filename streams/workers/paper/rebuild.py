@@ -53,10 +53,11 @@ def rebuild_exchange(desk: Desk, requests: Mapping[str, OrderRequested], now: in
             if request is None:
                 instrument_by_canceled_order[id] = instrument.name
                 continue
-            matcher = Listing(instrument.index, clearing)  # it keeps one instrument's open orders in `state`
+            matcher = Listing(instrument.index, clearing)  # the matching engine of one instrument; it writes to `state`
             matcher.accept(request, request.observed_at)
 
-            # The order's count of events goes into the ids of its later ones, which must differ from the earlier ones.
+            # `answers` counts an order's events, and the id of the next is derived from it. The true count is lost, so
+            # it continues from the time in ns, a number that no earlier id has used.
             venue_position.orders[id].answers = now
 
     cancels = [
@@ -113,8 +114,11 @@ def _exchange_without_orders(desk: Desk, now: int) -> ExchangeState:
 
     state.net_outflow = subtract(book.cash, accounts.cash)  # the starting cash less the present cash
     state.foreign_cash = {currency: balance.cash for currency, balance in accounts.balances.items()}
-    state.seen = columns_of([Seen(last_price=instrument.market.price) for instrument in desk.instrument_list])
-    for instrument, venue_position in zip(desk.instrument_list, state.held, strict=True):
+    last_market_data = [Seen(last_price=instrument.market.price) for instrument in desk.instrument_list]
+    state.seen = columns_of(last_market_data)
+
+    venue_positions = state.held  # one for each instrument, flat so far
+    for instrument, venue_position in zip(desk.instrument_list, venue_positions, strict=True):
         position = instrument.position
         lots = instrument.orders.lots
         venue_position.quantity = position.quantity

@@ -13,7 +13,7 @@ from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
 from quorum.streams.workers.desk.book_runner import BookRunner, unanswered
 from quorum.streams.workers.executor.driver import compare
-from quorum.streams.workers.executor.request_copies import ADVICE, Copier
+from quorum.streams.workers.executor.request_copies import ADVICE, RequestBackups
 from quorum.streams.workers.executor.topics import history_of
 from tests.support.agents.builders import BTC
 from tests.support.agents.executor.case import Case, every_kind, move_stop
@@ -300,7 +300,7 @@ def test_a_kill_leaves_nothing_whatever_the_executor_has_not_seen(kind: str, uns
 @pytest.mark.parametrize("is_readable", [False, True])
 def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
     case = Case()
-    copier = Copier("x")
+    copier = RequestBackups("x")
     case.driver = None
     case.order()
     copier.queue(case.orders)

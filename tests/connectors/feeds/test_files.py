@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.feeds.settings import FilesFeed
-from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
+from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, parse_row
 from quorum.connectors.text_cleaning import content_id
 from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_S
@@ -330,7 +330,7 @@ def test_rows_are_read_once_however_the_file_grows(steps: list[int], is_csv: boo
             append(path, data[at : at + step])
             at += step
             for block in tail.blocks():
-                found += [record_of(tail, text) for _, text in block if text is not None]
+                found += [parse_row(tail, text) for _, text in block if text is not None]
         tail.close()
     assert [record["title"] for record in found if record is not None] == texts
 

@@ -135,7 +135,7 @@ BUGS = {
         "streams.workers.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
-        "        if self.unlogged and not self.standby.unsent:\n"
+        "        if self.unlogged and not self.standby.commands_awaiting_log:\n"
         "            self._log.append(self.unlogged)\n"
         "            self.unlogged = []\n",
     ),

@@ -237,9 +237,9 @@ def test_a_start_after_a_crash_says_how_long_the_book_was_away(shuts_down: bool)
 
 def finding(rig: Rig, book: Book, priced_at: int) -> SplitFinding | None:
     evidence = SplitEvidence(rig.log)
-    assert evidence.finding(BTC, priced_at) is None
+    assert evidence.request_check(BTC, priced_at) is None
     evidence.refresh([book])
-    return evidence.finding(BTC, priced_at)
+    return evidence.request_check(BTC, priced_at)
 
 
 @pytest.mark.parametrize(

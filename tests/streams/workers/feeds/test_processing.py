@@ -41,7 +41,7 @@ def begun(position: PartitionState = AT_THE_START, start: Any = "earliest") -> W
 def process(processor: WindowProcessor, *fetches: Fetch) -> list[Event]:
     results = [event for each in fetches for event in processor.add_fetch(PLACE, each)]
     ends = dict(processor.next_offsets)
-    return [*results, *processor.set_end_offsets(ends, ends)]
+    return [*results, *processor.emit_windows_within_end_offsets(ends, ends)]
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -73,7 +73,7 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
             bars += processor.add_fetch(
                 place, Fetch(TP("ticks", 0), 1, start, cast("Any", topic[place][start:end]), end)
             )
-            bars += processor.set_end_offsets(ends, ends) if processor.needs_end_offsets else ()
+            bars += processor.emit_windows_within_end_offsets(ends, ends) if processor.needs_end_offsets else ()
     assert bars == process(begun(), fetched(0, len(EVENTS)))
 
 

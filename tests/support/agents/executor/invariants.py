@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted
 from quorum.schemas.venue import TradeReport
-from quorum.streams.workers.executor.topics import _find_orphans
+from quorum.streams.workers.executor.topics import _split_off_placements_without_order
 from quorum.testkit.venue.account import UNIT
 from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.world import PLENTY, World
@@ -221,7 +221,7 @@ def check_lives(orders: Sequence[Event], fills: Sequence[Event], restated: Colle
 def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: MatchingEngine) -> None:
     """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
     known = [order for order in orders if isinstance(order, OrderRequested)]
-    assert not _find_orphans(known, fills)[1], "a restart would take the log for damaged"
+    assert not _split_off_placements_without_order(known, fills)[1], "a restart would take the log for damaged"
     started = {event.id: event.order for event in fills if isinstance(event, PlacementStarted)}
     started |= {event.placement: event.order for event in fills if isinstance(event, PlacementChanged) and event.order}
     entries = (event for event in fills if isinstance(event, PlacementStarted) and event.stop)

@@ -16,7 +16,7 @@ class SigningTopics(Topics):
 
     def read(self) -> list[Event]:
         found = history_of(self.world.orders, self.world.fills, 0, self.world.engine.clock(), self.signer)
-        self.copier = found.copier("x")
+        self.copier = found.pending_backups("x")
         self.world.fills += self.signer.signed(each for each in found.unreported if each.advice in (ADVICE, FORGED))
         return found.events
 

@@ -189,7 +189,7 @@ def first_events(book: Book, place: Path | str, events: int) -> tuple[Frame, lis
     """Return an archive's first market events as one frame, and the texts of that time."""
     source = open_archive(place, book, None, None)
     frames = []
-    for frame in source.unsplit_frames():
+    for frame in source.split_adjusted_frames():
         frames.append(frame)
         if sum(map(len, frames)) >= events:
             break

@@ -61,7 +61,7 @@ class LeadIn(NamedTuple):
 
     def frames(self) -> Iterator[Frame]:
         """Yield the market data."""
-        return self.archive.unsplit_frames(in_latest_shares=True)
+        return self.archive.split_adjusted_frames(in_latest_shares=True)
 
 
 class Past:
@@ -108,7 +108,7 @@ class Past:
         source = self._open(max(from_ns, self._first))
         times = sha256()
         values = sha256()
-        for frame in source.unsplit_frames() if source else ():
+        for frame in source.split_adjusted_frames() if source else ():
             times.update(frame.observed_at.tobytes())
             values.update(frame.values.tobytes())
         for text in self._texts(self._book):
@@ -193,7 +193,7 @@ class Past:
             return
         frames = []
         rows = 0
-        for frame in source.unsplit_frames(in_latest_shares=True):
+        for frame in source.split_adjusted_frames(in_latest_shares=True):
             rows += len(frame)
             if rows <= MAX_ROWS_KEPT:
                 frames.append(frame)

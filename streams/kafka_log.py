@@ -38,7 +38,7 @@ from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.snapshots import restore
 from quorum.streams.workers.executor.topics import history
-from quorum.streams.workers.sequencer.intake import ADDRESSED
+from quorum.streams.workers.sequencer.intake import ONE_BOOK_TOPICS
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
@@ -136,8 +136,8 @@ class KafkaLog(EventLog):
                 yield from _events_in([message], topic, book)
 
     def inputs(self) -> Iterator[RawRecord]:
-        """Yield the records of the input topics that name a book (`ADDRESSED`): fills, commands, verdicts, targets."""
-        bounds = bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED))
+        """Yield the records of the input topics that name a book: fills, commands, verdicts, targets."""
+        bounds = bounds_of(self.kafka, current_partitions(self.kafka, ONE_BOOK_TOPICS))
         for (topic, partition), (start, end) in bounds.items():
             for message in read_partition(self.kafka, topic, partition, start, end, known_end=end):
                 yield RawRecord(topic, partition, message.offset() or 0, _written_ms(message), message.value())

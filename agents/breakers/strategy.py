@@ -19,7 +19,7 @@ from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.targets import HaltRequested, StrategyFailed
 
 SILENT_BREAKER = "silent_strategy"
-FAILED_BREAKER = "rule"
+STRATEGY_FAILED_BREAKER = "rule"
 ANSWER_WITHIN_NS = 60 * NS_PER_S
 """A live strategy has this long to answer a bar, and a risk file to answer about an entry."""
 
@@ -38,7 +38,10 @@ def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     unanswered.is_recent_bar_answered = False
 
     # A strategy that has already timed out or failed gets no new timeout. The backlog of an outage delays the start.
-    if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT_BREAKER, FAILED_BREAKER}:
+    if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {
+        SILENT_BREAKER,
+        STRATEGY_FAILED_BREAKER,
+    }:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         agenda.decide_by(desk, answers.overdue_at)
 
@@ -117,7 +120,7 @@ def on_failure(desk: Desk, failure: StrategyFailed) -> None:
         " apply a corrected file and resume the book, or kill it"
     )
     desk.alert("critical", text, kind="rule")
-    board.block_entries(desk, FAILED_BREAKER)
+    board.block_entries(desk, STRATEGY_FAILED_BREAKER)
 
 
 def on_halt_request(desk: Desk, request: HaltRequested) -> None:

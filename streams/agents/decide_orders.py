@@ -55,7 +55,8 @@ def decide_on(partition: DeskPartition, frames: Iterable[JournalFrame]) -> None:
     """
     sent_before = partition.publisher.sent
     for batch in join_into_batches(frames):
-        if batch.is_foreign:
+        # Such a batch is one Kafka record without journal records, so the steps below only move past its offset.
+        if batch.is_not_from_sequencer:
             partition.send_to_dead_letters(batch.first)
 
         # The desk has no state at its start, and an outdated one if another worker had the partition in between.
@@ -79,22 +80,24 @@ def recover(partition: DeskPartition, offset: int) -> int:
     hash of all event ids so far, so it shows whether this desk has come to the same events as the one before it.
     """
     newest_offset, checkpoint = newest_checkpoint_with_offset(partition.kafka, partition.number)
-    books = sorted({*partition.given_books, *checkpoint.seqs})
+    books = sorted({*partition.books_with_supplied_settings, *checkpoint.seqs})
     published = newest_progress(partition.kafka, partition.number, books)
 
     # 1. Each book starts from its snapshot.
     partition.runners = {}
     partition.resume_offsets = {}
     recovery.load_snapshots(partition, books)
+
+    # A snapshot names the Quorum version that decided. Without one, the topic `books` has to, for step 3.
     without_snapshot = {book for book in published if not partition.runners[book].seq}
-    recovery.look_up_earlier_software(partition, without_snapshot)
+    recovery.restore_software_versions(partition, without_snapshot)
 
     # 2. If this desk computes the same progress as was published, nothing up to that record is sent again.
     end_offset = max(offset, max(partition.resume_offsets.values(), default=newest_offset))
     disagreeing = recovery.replay_journal(partition, books, end_offset, published)
 
-    # 3. If it differs, as after a restore, all events since the snapshot are.
-    books_to_resend = recovery.rewind_or_stop(partition, disagreeing, published)
+    # 3. If it differs, as after a restore, all events since the snapshot are, unless another Quorum version sent them.
+    books_to_resend = recovery.rewind_books_or_stop_if_other_version(partition, disagreeing, published)
     recovery.replay_journal(partition, books_to_resend, end_offset, published={})
 
     recovery.finish(partition, published)
@@ -110,7 +113,8 @@ def process(partition: DeskPartition, batch: RecordBatch) -> None:
         if runner is None:  # the book has retired
             continue
 
-        partition.send_version_and_repeats(runner, records)
+        # A new book names its Quorum version first, and a kill or a resume needs the executor to know all orders.
+        partition.send_software_version_and_resend_unanswered(runner, records)
         events = runner.feed(records)  # all stages run in here, from ingestion to risk and orders
         for event in events:
             partition.publisher.send(event)
@@ -156,7 +160,7 @@ class DeskRole:
         in ns; the paper executor relies on those of orders.
         """
         self._kafka = kafka
-        self._given_books = books
+        self._books_with_supplied_settings = books
         self._publisher = KafkaPublisher(kafka, clock)
         self.partitions: dict[int, DeskPartition] = {}
         self._assigned_elsewhere: set[int] = set()
@@ -176,16 +180,17 @@ class DeskRole:
         self.is_idle = False  # stays False if this raises, so that no half-changed state is saved
         partition = self.partitions.get(number)
         if partition is None:
-            partition = DeskPartition(self._kafka, number, self._given_books, self._publisher)
+            partition = DeskPartition(self._kafka, number, self._books_with_supplied_settings, self._publisher)
             self.partitions[number] = partition
 
         decide_on(partition, frames)
 
-        # A fetch may still arrive after its partition has gone to another worker. The state then remains outdated.
+        # Deciding has caught up with whatever another worker did meanwhile, so the state may be saved again. But a
+        # fetch may still arrive after its partition has gone to another worker. The state then remains outdated.
         if number not in self._assigned_elsewhere:
             self._outdated_partitions.discard(number)
         self.is_idle = True
-        return partition.next_offset or 0
+        return partition.next_offset or 0  # None until the partition's first record has come
 
     def save(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version.

@@ -26,27 +26,29 @@ def make_handler(
 ) -> WindowHandler:
     """Build the state of `measure_sentiment`, which reads the topics `tweets` and `news`.
 
-    `group` is the consumer group, and `start` is where it begins on its first run. `windows` may add a further scorer.
+    `group` is the consumer group, and `start` is where it begins on its first run.
+    `windows` builds the object that groups texts into intervals and scores them. A caller passes it to use other
+    scorers than the default.
     """
     return WindowHandler(kafka, "sentiment", ["tweets", "news"], windows or sentiment_windows, group=group, start=start)
 
 
 def add_agent(app: faust.App, handler: WindowHandler) -> None:
     """Add the Faust agent `measure_sentiment` to an application."""
-    # 1. Recover. The open intervals are not stored: their texts are read again.
+    # To recover, the open intervals' texts are read again, because the intervals are not stored.
     seek_on_assignment(app, handler.topics, handler.recover)
 
     @app.agent(input_of(app, handler), name="measure_sentiment")
     async def measure_sentiment(texts: faust.StreamT[Fetch]) -> AsyncIterator[int]:
-        """Measure the tone of each hour's news and tweets."""
+        """Measure the tone of each hour's news and tweets, and yield the offset after each fetch that is done."""
         async for fetch in texts:
             async with handler.fetch_lock:
-                # 2. Process. This is a generator, so the work is done in the thread that publishes.
+                # This is a generator, so the work is done in the thread that publishes.
                 scores = handler.process(fetch)
 
-                # 3. Commit: first the scores, which the broker must confirm.
+                # The broker must have the scores before the texts' offsets may be committed.
                 await asyncio.to_thread(handler.publish_and_confirm, scores)
             yield fetch.end_offset
 
-    # Then the offsets. After a crash between the two, the scores are published again with the same ids.
+    # The offsets are committed on a timer. After a crash before that, the scores are published again with the same ids.
     commit_regularly(app, handler)

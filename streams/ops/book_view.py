@@ -99,9 +99,9 @@ class BookView(msgspec.Struct, kw_only=True):
     """The number of working orders in the progress report."""
     valuation: BookValue | None = None
     """The book's equity and position values in the progress report."""
-    manual_instruments: tuple[str, ...] = ()
+    manually_traded_instruments: tuple[str, ...] = ()
     """The instruments that the strategy leaves alone because of a manual trade."""
-    locked_instruments: tuple[str, ...] = ()
+    instruments_awaiting_new_signal: tuple[str, ...] = ()
     """The instruments in which the book awaits a new signal."""
     last_position_change_seq: int = 0
     """The journal record that caused the newest change of a position."""
@@ -131,7 +131,7 @@ class BookView(msgspec.Struct, kw_only=True):
     currency: str = ""
     configured_money: Money = "unknown"
     """The kind of money according to the book's settings."""
-    has_other_executor: bool = False
+    has_seen_own_executor: bool = False
     """Whether an executor other than the simulated exchange trades the book."""
     accounts: tuple[str, ...] = ()
     """The venues at which the book names an account."""
@@ -141,7 +141,7 @@ class BookView(msgspec.Struct, kw_only=True):
     """The newest report of each venue's executor."""
     unanswered_since: int = 0
     """Since when an order has had no answer, according to the progress report; 0 if all have one."""
-    stalled: tuple[str, ...] = ()
+    instruments_with_stalled_order: tuple[str, ...] = ()
     """The instruments with an order that should have ended, according to the progress report."""
     halts: dict[str, str] = {}
     """By breaker that halts the whole book, the text of its alert, according to the progress report."""
@@ -187,19 +187,20 @@ class BookView(msgspec.Struct, kw_only=True):
                 if is_book_start and self.projection.mark is None:
                     self.projection.mark = EquityPoint(event.observed_at, settings.cash, Decimal(0), event.seq)
 
-    def detect_other_executor(self, acceptance: OrderAccepted) -> None:
-        """Set `has_other_executor` if the user's own executor has accepted this order."""
-        self.has_other_executor |= shows_real_executor(acceptance)
+    def flag_own_executor_if_shown_by(self, acceptance: OrderAccepted) -> None:
+        """Set `has_seen_own_executor` if the user's own executor has accepted this order."""
+        self.has_seen_own_executor |= shows_real_executor(acceptance)
 
     # Executors
 
     @property
-    def money(self) -> Money:
+    def money_kind(self) -> Money:
         """Return the kind of money at stake.
 
-        Anybody's executor may take the orders of a book without accounts. Such a book is then no longer `paper`.
+        A book whose settings name no account at a venue normally trades on paper. If the user's own executor has taken
+        its orders instead, the money may be real.
         """
-        if self.configured_money == "paper" and self.has_other_executor:
+        if self.configured_money == "paper" and self.has_seen_own_executor:
             return "unknown"
         return self.configured_money
 
@@ -213,8 +214,9 @@ class BookView(msgspec.Struct, kw_only=True):
 
         # The user's own executor trades any account that Quorum's does not. It may also have taken the orders of a book
         # without accounts, which would otherwise trade on paper.
-        has_own_executor_account = self.accounts != self.quorum_executor_venues
-        has_own_executor = has_own_executor_account or (self.has_other_executor and not self.accounts)
+        venues_with_account = self.accounts
+        has_own_executor_account = venues_with_account != self.quorum_executor_venues
+        has_own_executor = has_own_executor_account or (self.has_seen_own_executor and not self.accounts)
         paper_round_trip_ns = 2 * self.simulated_latency_ns
 
         if has_own_executor and unanswered_ns > MAX_ORDER_WAIT_NS:
@@ -224,9 +226,9 @@ class BookView(msgspec.Struct, kw_only=True):
         elif unanswered_ns > MAX_EXECUTOR_SILENCE_NS and not any(self._quorum_executor_problems(now)):
             # Quorum's executor gets more time, because it may wait for the venue at first.
             yield f"the executor {UNANSWERED_ORDER_TEXT}"
-        elif self.stalled:
+        elif self.instruments_with_stalled_order:
             executor = "your executor" if has_own_executor else "the executor"
-            instruments = ", ".join(self.stalled)
+            instruments = ", ".join(self.instruments_with_stalled_order)
             yield f"{executor} has not ended an order in {instruments} that was due; {CHECK_EXECUTOR_ADVICE}"
 
         yield from self._quorum_executor_problems(now, with_mismatches=with_mismatches, with_entry_bans=with_entry_bans)
@@ -287,8 +289,11 @@ class BookView(msgspec.Struct, kw_only=True):
             return None
         return self.projection.profit_today(self.equity_mark.profit)
 
-    def matches_checksum(self, positions: Iterable[Decimal]) -> bool:
-        """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""
+    def matches_reported_gross_quantity(self, positions: Iterable[Decimal]) -> bool:
+        """Return whether positions add up to the gross quantity in the desk's progress report, which is their checksum.
+
+        They do not if records of the topic `portfolio` are missing.
+        """
         gross_quantity = total(position.copy_abs() for position in positions)
         return self.reported_gross_quantity in (None, gross_quantity)
 
@@ -326,7 +331,7 @@ class BookView(msgspec.Struct, kw_only=True):
     def knows_positions(self) -> bool:
         """Return whether `positions` is reliable: it matches the desk's checksum, or is newer than that checksum."""
         is_newer_than_checksum = self.last_position_change_seq > self._processed_seq
-        return is_newer_than_checksum or self.matches_checksum(self.positions.values())
+        return is_newer_than_checksum or self.matches_reported_gross_quantity(self.positions.values())
 
     @property
     def projection_has_all_positions(self) -> bool:
@@ -341,7 +346,7 @@ class BookView(msgspec.Struct, kw_only=True):
         has no real positions.
         """
         has_only_quorum_executors = bool(self.accounts) and self.accounts == self.quorum_executor_venues
-        if self.money == "paper" or has_only_quorum_executors:
+        if self.money_kind == "paper" or has_only_quorum_executors:
             return []
 
         descriptions = []

@@ -2,17 +2,17 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from quorum.agents.breakers.strategy import FAILED_BREAKER
+from quorum.agents.breakers.strategy import STRATEGY_FAILED_BREAKER
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import Outstanding, change_refusal, differences, surviving_changes
 from quorum.agents.running import outstanding_by_instrument, withdrawable_cash
 from quorum.agents.settings import strategy_settings, with_new_settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.strategies import runtime
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.strategy import StrategyHost, rebalances
 from quorum.strategies.isolation import run_isolated
-from quorum.strategies.runtime import live
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.changes import restore_runner
 from quorum.streams.workers.sequencer.registry import Registry
@@ -107,8 +107,9 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
     desk = Desk(before, began_at)
     desk.restore(snapshot)
 
-    # The loader runs the files that the new settings name, and others only if this machine trusts them.
-    load_trusted = live(after.code)
+    # This is the loader of strategy files that live trading uses. It runs the files that the new settings name, and
+    # others only if this machine trusts them.
+    load_trusted = runtime.live(after.code)
     new_runner = CodeHost(with_new_settings(desk, after), load_trusted)
     try:
         old_strategy = CodeHost(desk, load_trusted).strategy
@@ -123,7 +124,7 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
             f"  the rule may need about {missing_bars:,} more bars, and gives no signal to enter or exit where they are"
             " missing; `quorum live --warm-up` skips the wait"
         )
-    if FAILED_BREAKER in desk.breakers.restrictions:
+    if STRATEGY_FAILED_BREAKER in desk.breakers.restrictions:
         lines.append(f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`")
     return lines
 

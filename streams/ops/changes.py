@@ -48,7 +48,7 @@ class Start(NamedTuple):
     """The settings in the book's file."""
     running: Book | None = None
     """The settings in the log, which commands may have changed; None for a new book."""
-    is_edited: bool = True
+    is_new_or_edited: bool = True
     """Whether the file is new, or differs from that of the last start."""
     is_recovered: bool = False
     """Whether `books` has lost the settings. The request then makes the desk publish them again."""
@@ -60,11 +60,12 @@ class Start(NamedTuple):
 
         Raises BookError if the settings are too long, or if the log has lost them and `operator` may not restore them.
         """
-        if not self.is_edited:
+        if not self.is_new_or_edited:
             return []
         request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
 
-        # A new book has no running settings. If it names accounts, those say which executor trades it.
+        # A new book has no running settings. If it names accounts, those say which executor trades it. Without any it
+        # trades on paper, unless the user has asked on the command line to leave its orders to their own executor.
         if self.running is None:
             return [replace(request, own_executor=self.own_executor and not self.book.accounts)]
         return self._requests_for_running_book(request, self.running)
@@ -105,7 +106,7 @@ def start_of(registry: Registry, file: Book) -> Start:
         return Start(file, file)
     previous_file = registry.files[file.name]
     if previous_file == file:
-        return Start(running, file, running, is_edited=False)
+        return Start(running, file, running, is_new_or_edited=False)
 
     # Only the file's edits are applied, so that a restart does not undo what operators have changed by command.
     merged_settings = _merge_setting(

@@ -279,7 +279,9 @@ def _describe_positions(event_log: EventLog, view: BookView, only_instrument: st
     for instrument, position in sorted(positions.items()):
         if not only_instrument or instrument == only_instrument:
             phrases.append(f"{position:f} {instrument}")
-    if not view.matches_checksum(positions.values()):
+
+    # Positions that were rebuilt from the topic `portfolio` miss the desk's total if that topic has lost records.
+    if not view.matches_reported_gross_quantity(positions.values()):
         phrases.append(f"unknown positions (`{PORTFOLIO}` lacks records)")
     return tuple(phrases)
 

@@ -32,7 +32,7 @@ from quorum.streams.event_log import BookLog
 from quorum.streams.pace import BEHIND_NS
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.deletions import deletion_alert
-from quorum.streams.workers.sequencer.intake import ADDRESSED, Intake, head_of
+from quorum.streams.workers.sequencer.intake import ONE_BOOK_TOPICS, Intake, head_of
 
 MAX_LAG_NS = MAX_LAG_MIN * NS_PER_MIN
 DEAD_LETTER_RETENTION_NS = next(topic.retention_days for topic in TOPICS if topic.name == DEAD_LETTERS) * NS_PER_DAY
@@ -92,7 +92,7 @@ class _JournalIndex:
 
         database.execute("CREATE TABLE inputs (id, content, seq, PRIMARY KEY (id, content)) WITHOUT ROWID")
         for record in records:
-            if TOPIC_OF[type(record)] in ADDRESSED:
+            if TOPIC_OF[type(record)] in ONE_BOOK_TOPICS:
                 row = identity(record), input_digest(record), record.seq
                 database.execute("INSERT OR IGNORE INTO inputs VALUES (?, ?, ?)", row)
             if isinstance(record, Command) and record.signature:
@@ -133,7 +133,7 @@ class _InputCheck:
             if not isinstance(letter, RecordRefused):
                 continue
             topic, _, _ = letter.position.partition("/")
-            if topic in ADDRESSED:
+            if topic in ONE_BOOK_TOPICS:  # market data and texts are not checked, so they need no excuse
                 self._refused_positions.add(letter.position)
                 if reason_class(letter.reason) != DUPLICATE:
                     self._refused_digests.add(sha256(letter.payload).digest())
@@ -146,8 +146,8 @@ class _InputCheck:
             return
         record.event = event
 
-        # Valid records pass through the intake too, so that it recognizes their later duplicates.
-        expected_refusal = self._expected_refusal(record, event)
+        # Valid records go through the sequencer's checks too, which remember them and so recognize later duplicates.
+        expected_refusal = self._run_and_remember_sequencer_checks(record, event)
 
         partition = record.topic, record.partition
         seq = self._journal.seqs_by_digest(event).get(input_digest(event))
@@ -173,8 +173,8 @@ class _InputCheck:
         # By the book's first clock event, the sequencer was reading all partitions.
         return record.timestamp_ms < self._journal.first_tick_at // NS_PER_MS
 
-    def _expected_refusal(self, record: RawRecord, event: Event) -> str:
-        """Return the class of reason for which a sequencer must refuse a record, or an empty string.
+    def _run_and_remember_sequencer_checks(self, record: RawRecord, event: Event) -> str:
+        """Pass a record through a sequencer's checks, which remember it. Return the class of its refusal, or "".
 
         The sequencer's checks are run again, because the dead letter may have expired, or may not be archived yet.
         """

@@ -173,7 +173,7 @@ class TimelineFollower(ABC):
 
     def _extend_timeline(self, book: str, pending_events: list[Event]) -> None:
         """Move a book's pending events into its timeline, which is created once the book's settings have arrived."""
-        if book in self.unreadable:
+        if book in self.unreadable:  # it gets no timeline again, so its events would only fill the memory
             pending_events.clear()
 
         if book not in self.timelines:
@@ -190,7 +190,7 @@ class TimelineFollower(ABC):
         book_view = self.overview.books[book]
         for event in pending_events:
             if type(event) is OrderAccepted:
-                book_view.detect_other_executor(event)
+                book_view.flag_own_executor_if_shown_by(event)
         add_events(timeline, self._pending_events.pop(book))
 
         # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.
@@ -199,17 +199,21 @@ class TimelineFollower(ABC):
         _trim_history(timeline, self._history_ns)
 
     def _on_journal_records(self, records: Iterable[Event]) -> None:
-        """Queue journal records for their books' timelines, and skip those that were read before."""
+        """Queue journal records for their books' timelines, and skip those that were read before.
+
+        The executor's backup of an order or a cancel also queues that request, whose original may be lost.
+        """
         for record in records:
             if record.seq > self._last_journal_seq[record.book]:
                 self._last_journal_seq[record.book] = record.seq
                 self._pending_events[record.book].append(record)
-                self._queue_copied_request(record)
+                self._queue_request_if_backup(record)
 
-    def _queue_copied_request(self, event: Event) -> None:
-        """If an event is an executor's copy of an order or a cancel, queue the original, in case that is lost.
+    def _queue_request_if_backup(self, event: Event) -> None:
+        """If an event is the backup of an order or a cancel, unpack that request and queue it for the timeline.
 
-        It is only shown in the timeline. It stays out of `orders`, from which own executors trade.
+        Quorum's executor writes such a backup (`RequestCopied`) of what it reads on `orders`, in case that topic loses
+        it. The request is only shown. It is not written to `orders` again, from which own executors trade.
         """
         if type(event) is not RequestCopied:
             return
@@ -266,7 +270,7 @@ class TimelineFollower(ABC):
 
 def _copy_status(timeline: Timeline, book_view: BookView) -> None:
     """Copy a book's locked instruments and the end of its indicators' warm-up from the overview to its timeline."""
-    timeline.locked = book_view.locked_instruments
+    timeline.locked = book_view.instruments_awaiting_new_signal
 
     # `warm_at` is when the indicators have enough bars. The view has a forecast of it, which is 0 once that has
     # happened. The timeline keeps the time, which then cannot lie in the future.

@@ -95,9 +95,9 @@ class Overview:
         self._applied_corporate_actions: set[_BookAndId] = set()
         self._decided_texts: set[_BookAndId] = set()
         self._answers_awaiting_order: dict[_BookAndId, list[OrderAnswer]] = {}
-        """The answers that were read before their order. A stop's level may count from one of them."""
+        """The answers that were read before their order. A stop may be set relative to a fill's price among them."""
         self._copies_awaiting_answer: dict[_BookAndId, OrderRequested] = {}
-        """The executor's copies of orders that have no answer yet."""
+        """Orders from the backups that the executor writes in case `orders` loses them, until an answer is read."""
 
     def record_journal_ends(self, seqs: Mapping[str, int], written_at: int) -> None:
         """Record how far the journals reach. `seqs` has each book's last record, written at `written_at`."""
@@ -110,9 +110,11 @@ class Overview:
         """Update the view of the book that an event concerns. The event may come from any topic."""
         if isinstance(event, RecordRefused):
             # A command that was refused only for its repeated id is in the journal already.
-            is_command = event.position.startswith(f"{CONTROL}/")
+            source_topic_and_offset = event.position
+            is_command = source_topic_and_offset.startswith(f"{CONTROL}/")
             if is_command and reason_class(event.reason) not in (DUPLICATE, CONFLICT):
-                self._sequencer_refused_ids.add(event.key)
+                command_id = event.key  # a dead letter's key is the id of the refused record
+                self._sequencer_refused_ids.add(command_id)
             return
 
         handler = _HANDLERS.get(type(event))
@@ -194,13 +196,13 @@ class Overview:
         view.desk_time = event.observed_at
         view.bars_needed = event.bars_needed
         view.warm_at = event.warm_at
-        view.manual_instruments = event.manual
-        view.locked_instruments = event.locked
+        view.manually_traded_instruments = event.manual
+        view.instruments_awaiting_new_signal = event.locked
         view.reported_gross_quantity = event.gross_quantity
         view.reported_order_count = event.working_orders
         view.unanswered_since = event.unanswered_since
-        view.stalled = event.stalled
-        view.has_other_executor |= event.own_executor
+        view.instruments_with_stalled_order = event.stalled
+        view.has_seen_own_executor |= event.own_executor
         view.halts = event.halts or {}
         view.unbooked = event.unbooked or {}
         view.reported_positions = event.positions
@@ -263,9 +265,9 @@ class Overview:
         if isinstance(event, OrderRejected):
             view.last_rejection = event
         elif isinstance(event, OrderAccepted):
-            view.detect_other_executor(event)
+            view.flag_own_executor_if_shown_by(event)
 
-        # The order itself may be lost or too old to be read. The executor's copy then stands in for it.
+        # The order itself may be lost or too old to be read. The backup that the executor wrote then replaces it.
         key = view.book, event.order
         copied_order = self._copies_awaiting_answer.pop(key, None)
         if copied_order is not None:

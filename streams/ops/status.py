@@ -133,8 +133,8 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
 def status_of(view: BookView, now: int, timeline_state: BookState | None = None) -> BookStatus:
     """Return a book's status at `now`.
 
-    A caller that tracks commands, breakers and orders in a timeline, instead of in `view`, passes that timeline's
-    newest state.
+    A timeline is a book's history, which can be queried at any journal record. A caller that tracks commands, breakers
+    and orders in one, instead of in `view`, passes its newest state.
     """
     state = view.state(now, timeline_state.status if timeline_state else None)
     breaker_trips = timeline_state.breakers if timeline_state else view.projection.breakers.values()
@@ -146,6 +146,9 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
 
     problems = _problems_of(view, state, breaker_trips, now)
 
+    # A timeline has only the positions that follow from the events that were read, so those must be complete too.
+    are_positions_known = view.projection_has_all_positions if timeline_state else view.knows_positions
+
     at_venues = f" at {', '.join(view.accounts)}" if view.accounts else ""
     return BookStatus(
         book=view.book,
@@ -153,8 +156,8 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
         state=state,
         is_alarming=problems.is_alarming,
         reason=problems.reason,
-        money=view.money,
-        money_text=MONEY_WORDS[view.money] + at_venues,
+        money=view.money_kind,
+        money_text=MONEY_WORDS[view.money_kind] + at_venues,
         venues=view.accounts,
         currency=view.currency,
         equity=equity_mark.equity if equity_mark else None,
@@ -165,10 +168,10 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
         stale=problems.stale_instruments,
         opens_at=valuation.opens_at if valuation and valuation.opens_at > now else None,
         holdings=_positions_with_stops(view, orders, now),
-        positions_known=view.projection_has_all_positions if timeline_state else view.knows_positions,
+        positions_known=are_positions_known,
         lag=view.lag,
-        manual=view.manual_instruments,
-        locked=view.locked_instruments,
+        manual=view.manually_traded_instruments,
+        locked=view.instruments_awaiting_new_signal,
     )
 
 
@@ -258,7 +261,7 @@ def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, list[WorkingOrder]]:
 
 def _stop_location(view: BookView, stops: Sequence[WorkingOrder], position: Decimal, now: int) -> StopLocation:
     """Return where the stops of one position are kept, which decides whether they work while Quorum is down."""
-    if view.money == "paper":
+    if view.money_kind == "paper":
         return "simulated"
     instrument = stops[0].order.instrument
     if view.has_settings and venue_of(instrument) not in view.quorum_executor_venues:
@@ -302,7 +305,7 @@ def _book_json(view: BookView, now: int, *, is_partial: bool) -> dict[str, objec
         "pending_commands": msgspec.to_builtins(view.pending_commands),
         "seq": view.seq,
         "journal_seq": view.journal_seq,
-        "entry_at": view.desk_time or None,
+        "entry_at": view.desk_time or None,  # the time of the last processed journal record, not of an order
         "age_s": round((now - view.desk_time) / NS_PER_S, 3) if view.desk_time else None,
         "equity_at": view.equity_mark.at if view.equity_mark else None,
         "cash": None if view.cash is None else str(view.cash),

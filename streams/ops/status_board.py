@@ -4,7 +4,7 @@ import msgspec
 
 from quorum.streams.ops.status import BookStatus
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.monitoring.metrics import BookGauges, show_state_and_stops
+from quorum.streams.supervisor.monitoring.metrics import BookGauges, set_state_and_stop_price_gauges
 
 
 class StatusBoard:
@@ -28,7 +28,7 @@ class StatusBoard:
                 stop_location = position.stop_kept  # such as `venue`, or `executor` if no order rests at the venue
                 stop_levels[position.instrument, stop_location] = float(farthest_level)
 
-        show_state_and_stops(status.book, BookGauges(status.state, status.money, stop_levels))
+        set_state_and_stop_price_gauges(status.book, BookGauges(status.state, status.money, stop_levels))
         self._status = status
 
     def _why_not_ready(self) -> str:

@@ -287,10 +287,14 @@ class KafkaFollower(TimelineFollower):
             else:
                 output_offsets[topic, number] = offset
 
-        # The outputs come first, because they show where in the journal the inputs before the window belong.
+        # The outputs are only queued for now. They come first, because they show which `seq` an older input had.
         for messages in self._reader.read_to_end(output_offsets):
             self._dispatch(messages)
+
+        # Commands and fills still matter if they are older than the part of the journal that is read.
         self._queue_inputs_before_window(checkpoints)
+
+        # `apply` queues the journal's records too, and then moves all that is queued into the timelines.
         for messages in self._reader.read_to_end(journal_offsets):
             self.apply(messages)
 
@@ -347,7 +351,9 @@ class KafkaFollower(TimelineFollower):
     def _queue_inputs_before_window(self, checkpoints: Mapping[int, SequencerCheckpoint]) -> None:
         """Queue the commands and the venue's answers that were journaled before the window, from their own topics.
 
-        `checkpoints` has, by journal partition, how far its sequencer had read when the window begins.
+        The window is the recent part of the journal, which alone is read. `checkpoints` has, by journal partition, how
+        far its sequencer had read when the window begins. The executor's backup of an order or a cancel also queues
+        that request, whose original may be lost.
         """
         if not checkpoints:
             return
@@ -366,7 +372,7 @@ class KafkaFollower(TimelineFollower):
                 is_before_window = (message.offset() or 0) < _next_offset(checkpoint, topic, number)
                 if book in self._last_seq_before_window and is_before_window:
                     inputs_by_book[book].append(event)
-                    self._queue_copied_request(event)
+                    self._queue_request_if_backup(event)
 
         # On its own topic, an input has no `seq` yet.
         for book, inputs in inputs_by_book.items():

@@ -48,14 +48,16 @@ def histories(
     while True:
         read_from = max(1, last_at - lookback_ns)  # not 0, which would mean that no start is given
         source = open_archive(archive, book, read_from, now, named_at=now)
-        tables = bar_tables(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
+        tables = bar_tables(source.split_adjusted_frames(in_latest_shares=True), book, book.features.bar_s)
         if lookback_ns >= last_at - first_at or all(len(bars) >= builder.wanted for bars in tables):
             break
         lookback_ns *= 2
 
     actions = confirmed(source.corporate_actions(), now)
     try:
-        return builder.events(tables, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, actions)
+        return builder.events(
+            tables, lambda: source.split_adjusted_frames(in_latest_shares=True), now, operator, actions
+        )
     except ValueError as error:
         raise ArchiveError(f"{archive}: an indicator of {book.name} fails on this history: {error}") from None
 
@@ -65,6 +67,7 @@ def _max_gap_ns(book: Book, warm_up_bar_count: int) -> int:
     # A Python strategy reads windows of bars, in which it could not see a gap, so it is allowed only a short one.
     gap_bars = max(warm_up_bar_count // 10, MIN_ALLOWED_GAP_BARS) if book.strategy.code else warm_up_bar_count
 
-    is_always_open = book.periods_per_year >= ALWAYS_OPEN_DAYS_PER_YEAR
+    trading_days_per_year = book.periods_per_year
+    is_always_open = trading_days_per_year >= ALWAYS_OPEN_DAYS_PER_YEAR
     closure_ns = 0 if is_always_open else MAX_MARKET_CLOSURE_NS
     return gap_bars * book.features.bar_s * NS_PER_S + closure_ns

@@ -222,7 +222,7 @@ def test_a_live_book_of_an_earlier_release_continues_from_its_file_as_it_ran(tmp
         start = start_of(loaded_registry(rig.log), load_live_book(file, None))
         rig.apply(replace(start.book, cash=2 * stored.cash))
 
-        assert (start.book, start.is_edited) == (stored, False)
+        assert (start.book, start.is_new_or_edited) == (stored, False)
         assert "a new book would be refused" in capsys.readouterr().err
         assert loaded_registry(rig.log).books[0].cash == 2 * stored.cash
         assert rig.position

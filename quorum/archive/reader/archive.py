@@ -212,7 +212,7 @@ class Archive:
             if each.observed_at >= (self._start_ns or self.span[0] - self._closes.reach_ns)
         ]
 
-    def unsplit_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
+    def split_adjusted_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
         """Yield `frames` without the jumps at stock splits, as rules and models see prices; see `without_splits`."""
         splits = splits_among(self.corporate_actions())
         return (without_splits(frame, splits, in_latest_shares=in_latest_shares) for frame in self.frames())

@@ -55,7 +55,7 @@ class ArchiveInputs:
         until = until or self._now
         with suppress(NoMarketDataError):  # it may have been listed yesterday
             past = open_archive(self._archive, alone, None, until)
-            frames = [*past.unsplit_frames(in_latest_shares=True)]
+            frames = [*past.split_adjusted_frames(in_latest_shares=True)]
             bars = bar_tables(frames, alone, book.features.bar_s)
             builder = WarmUpBuilder(alone, candles=candles)
             return builder.events(bars, lambda: frames, until - 1, OPERATOR, past.corporate_actions())

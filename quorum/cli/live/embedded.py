@@ -110,7 +110,7 @@ def _settings(
         changes_of(event_log, process.registry, [running])  # another book may have taken its account
         add_feeds(running)
         tell(f"{UNCHANGED}: {error}")
-        return Start(running, running, running, is_edited=False)
+        return Start(running, running, running, is_new_or_edited=False)
     return start
 
 

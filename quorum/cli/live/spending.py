@@ -52,7 +52,7 @@ def agreed_book(book: Book, file: Book, running: Book | None, *, yes: bool) -> B
 def agreed_start(start: Start, *, yes: bool) -> Start:
     """Return a start whose settings have the user's consent. Raises as `agreed_book` does."""
     book = agreed_book(start.book, start.file, start.running, yes=yes)
-    return start if book == start.book else start._replace(book=book, is_edited=True)
+    return start if book == start.book else start._replace(book=book, is_new_or_edited=True)
 
 
 def agreed_restart(start: Start, *, yes: bool) -> Start:
@@ -63,7 +63,7 @@ def agreed_restart(start: Start, *, yes: bool) -> Start:
         if start.running is None:
             raise
         tell(f"{start.book.name}: {UNCHANGED}: {error}")
-        return Start(start.running, start.running, start.running, is_edited=False)
+        return Start(start.running, start.running, start.running, is_new_or_edited=False)
 
 
 def changes_more_than_consent(start: Start) -> bool:

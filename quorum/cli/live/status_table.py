@@ -132,15 +132,13 @@ def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[T
 
 
 def _left_alone(name: str, view: BookView) -> Iterator[Text]:
-    if view.manual_instruments:
-        yield Text(
-            f"{name}: traded by hand, so the strategy does not exit: {printable(', '.join(view.manual_instruments))}"
-        )
-    if view.locked_instruments:
+    if view.manually_traded_instruments:
+        manual_names = printable(", ".join(view.manually_traded_instruments))
+        yield Text(f"{name}: traded by hand, so the strategy does not exit: {manual_names}")
+    if view.instruments_awaiting_new_signal:
+        locked_names = printable(", ".join(view.instruments_awaiting_new_signal))
         command = f"quorum control trade {name} INSTRUMENT auto"
-        yield Text(
-            f"{name}: locked until a new signal, or `{command}`: {printable(', '.join(view.locked_instruments))}"
-        )
+        yield Text(f"{name}: locked until a new signal, or `{command}`: {locked_names}")
 
 
 def _losses(view: BookView) -> Iterator[str]:

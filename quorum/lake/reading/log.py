@@ -36,13 +36,13 @@ from quorum.streams.transports.embedded.store import record_of
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId, SequencerCheckpoint, read_frame
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.sequencer.intake import ADDRESSED
+from quorum.streams.workers.sequencer.intake import ONE_BOOK_TOPICS
 
 OnProgress = Callable[[str, int, int], None]
 """Receives the name of a step, the amount done and the total."""
 CHECKING = "checking the lake's files"
 READING = "reading the lake"
-_CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, DEAD_LETTERS, *ADDRESSED
+_CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, DEAD_LETTERS, *ONE_BOOK_TOPICS
 _READ = *FileLog.topics, DEAD_LETTERS
 """The topics whose rows count for the progress."""
 _ORIGINS = {CONTROL: (CONTROL,), FILLS: (FILLS, PAPER_FILLS)}
@@ -167,7 +167,7 @@ class ClusterLake(LakeLog):
                 self.skipped[JOURNAL] += 1
 
     def inputs(self) -> Iterator[RawRecord]:
-        for chain in self._of(*ADDRESSED):
+        for chain in self._of(*ONE_BOOK_TOPICS):
             for record in (each for batch in records_in(self._store, chain) for each in batch):
                 yield RawRecord(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
 
@@ -256,7 +256,7 @@ class EmbeddedLake(LakeLog):
         return ([entry] for entry in self.events(JOURNAL, book))
 
     def inputs(self) -> Iterator[RawRecord]:
-        for manifest, topic in product(self._manifests, ADDRESSED):
+        for manifest, topic in product(self._manifests, ONE_BOOK_TOPICS):
             yield from map(record_of, self._rows_in(manifest, topic))
 
     def newest_progress(self) -> None:

@@ -322,7 +322,7 @@ class FeedMeter:
         remove_series(FEED_LAG, {self._feed})
 
 
-def show_value(progress: JournalProcessed) -> None:
+def set_valuation_gauges(progress: JournalProcessed) -> None:
     """Set a book's gauges for equity, price time, stale prices and next market open from its desk's progress report."""
     valuation = progress.valuation
     if valuation:
@@ -332,7 +332,7 @@ def show_value(progress: JournalProcessed) -> None:
         OPENS.labels(progress.book).set(valuation.opens_at / NS_PER_S)
 
 
-def show_state_and_stops(book: str, gauges: BookGauges) -> None:
+def set_state_and_stop_price_gauges(book: str, gauges: BookGauges) -> None:
     """Set the gauges of a book's state and stops, and remove the series that no longer apply."""
     previous = _SHOWN_GAUGES.get(book)
     if gauges == previous:

@@ -457,7 +457,7 @@ class EmbeddedRunner(WorkerService):
             return []
         progress = self.trading.desk.progress_report()
         self._has_unreported_progress = False
-        metrics.show_value(progress)
+        metrics.set_valuation_gauges(progress)
         return [(PROGRESS, progress)]
 
     def _sequence(self, inputs: Iterable[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:

@@ -40,7 +40,7 @@ from quorum.streams.transports.embedded.database import PAGE_ROWS
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.store import Cursor, SqliteStore, record_of, stream_of
 from quorum.streams.transports.raw_records import RawRecord, read_head
-from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
+from quorum.streams.workers.sequencer.intake import ONE_BOOK_TOPICS, PUBLIC
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
@@ -116,11 +116,11 @@ class EmbeddedLog(EventLog):
         return chain.from_iterable(self._events_in(rows, book) for rows in self.store.pages({topic: 0}))
 
     def inputs(self) -> Iterator[RawRecord]:
-        return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ADDRESSED, 0))))
+        return map(record_of, chain.from_iterable(self.store.pages(dict.fromkeys(ONE_BOOK_TOPICS, 0))))
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
         """Return the next position that the book will read in each input topic. Each has only partition 0 here."""
-        next_positions = {(topic, 0): self.store.metadata("inputs_read") + 1 for topic in ADDRESSED}
+        next_positions = {(topic, 0): self.store.metadata("inputs_read") + 1 for topic in ONE_BOOK_TOPICS}
         # A paper fill is committed with its journal record, so all up to the journal's end have been read.
         journal_end = self.store.position_before(JOURNAL)
         return next_positions | {(PAPER_FILLS, 0): journal_end}

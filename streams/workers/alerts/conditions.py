@@ -98,7 +98,7 @@ class ConditionWatch:
     @property
     def has_paper_book(self) -> bool:
         """Whether the simulated exchange executes the orders of a book that is not retired."""
-        return any(view.money == "paper" for view in self._overview.sorted_views())
+        return any(view.money_kind == "paper" for view in self._overview.sorted_views())
 
     def problems(
         self, books: Iterable[Book], open_incidents: Mapping[str, NoticeQueued], now: int

@@ -21,7 +21,7 @@ class RecordBatch(NamedTuple):
     last_offset: int
     by_book: dict[str, list[Event]]
     """The journal records that they contain, by the name of their book."""
-    is_foreign: bool
+    is_not_from_sequencer: bool
     """Whether the batch is a single Kafka record that no sequencer wrote."""
 
 
@@ -35,7 +35,7 @@ def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
     first_frame = None
     last_offset = 0
     batch_by_book: dict[str, list[Event]] = {}
-    is_foreign = False
+    is_not_from_sequencer = False
 
     for frame in frames:
         journal_records = frame.records()  # None for a foreign record, which no sequencer wrote
@@ -48,14 +48,14 @@ def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
         else:
             # The batch so far is complete, and this record begins the next.
             if first_frame:
-                yield RecordBatch(first_frame, last_offset, batch_by_book, is_foreign)
+                yield RecordBatch(first_frame, last_offset, batch_by_book, is_not_from_sequencer)
             first_frame = frame
             batch_by_book = frame_by_book
-            is_foreign = journal_records is None
+            is_not_from_sequencer = journal_records is None
         last_offset = frame.offset
 
     if first_frame:
-        yield RecordBatch(first_frame, last_offset, batch_by_book, is_foreign)
+        yield RecordBatch(first_frame, last_offset, batch_by_book, is_not_from_sequencer)
 
 
 def _may_join(earlier: list[Event], later: list[Event]) -> bool:

@@ -160,7 +160,7 @@ class BookRunner:
         self._halt_reasons: dict[str, str] = {}
         """By breaker that halts the whole book, the text of its alert. Readers of `alerts` may no longer find it."""
         self.failure: ProcessingFailed | None = None
-        self._strategy_bars_needed = 0
+        self._bars_needed_at_last_answer = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
 
     @property
@@ -235,7 +235,7 @@ class BookRunner:
 
         # A strategy says in each answer how many bars it still needs to warm up.
         if type(record) is TargetsStated:
-            self._strategy_bars_needed = record.bars_needed
+            self._bars_needed_at_last_answer = record.bars_needed
         elif desk is not desk_before and desk:
             self._on_new_settings(desk_before, desk)
         return events
@@ -244,7 +244,7 @@ class BookRunner:
         """Start counting the strategy's warm-up again if new settings have changed the strategy, or are the first."""
         if old_desk is None or strategy_settings(old_desk.book) != strategy_settings(new_desk.book):
             # A strategy that answers every bar is not known to be warm before its first answer, which takes one bar.
-            self._strategy_bars_needed = 1 if new_desk.expects_strategy_reply_per_bar else 0
+            self._bars_needed_at_last_answer = 1 if new_desk.expects_strategy_reply_per_bar else 0
 
     def _track_halts(self, events: Sequence[Event]) -> None:
         """Remember why a breaker has halted the whole book, until it is reset. `events` follow from one record."""
@@ -305,7 +305,7 @@ class BookRunner:
             output_hash=self.output_hash,
             software=self.software,
             unanswered=self.unanswered,
-            strategy_bars_needed=self._strategy_bars_needed,
+            strategy_bars_needed=self._bars_needed_at_last_answer,
             executor_watch=self._executor_watch,
             halt_reasons=self._halt_reasons,
         )
@@ -339,7 +339,7 @@ class BookRunner:
         self.unanswered = state.unanswered
         self._executor_watch = _executor_watch_of(state)
         self._halt_reasons = state.halt_reasons
-        self._strategy_bars_needed = state.strategy_bars_needed
+        self._bars_needed_at_last_answer = state.strategy_bars_needed
         return True
 
     def progress_report(self) -> JournalProcessed:
@@ -351,7 +351,7 @@ class BookRunner:
         desk = self.running.desk  # None until the book has settings
         instruments = desk.instrument_list if desk else []
         positions = open_positions(desk) if desk else {}
-        unbooked = unbooked_quantities(desk) if desk else {}
+        unbooked_fill_quantities = unbooked_quantities(desk) if desk else {}
 
         open_order_count = sum(
             len(instrument.orders.working) + len(instrument.orders.protective) for instrument in instruments
@@ -359,9 +359,11 @@ class BookRunner:
         stalled_orders = self._executor_watch.stalled_orders(desk) if desk else []
         names_with_stalled_orders = dict.fromkeys(instrument.name for instrument, _ in stalled_orders)
         traded_by_hand = [instrument.name for instrument in instruments if instrument.goal.is_manual]
+        awaiting_new_signal = tuple(islice(locked_symbols(desk), MAX_NAMED_INSTRUMENTS)) if desk else ()
 
         # A book without accounts looks like paper trading, so the report says if the user's own executor trades it.
-        has_undeclared_executor = bool(desk and desk.has_seen_real_executor and not desk.book.accounts)
+        # That is the only kind of executor outside the simulated exchange that such a book can have.
+        has_own_executor_without_account = bool(desk and desk.has_seen_real_executor and not desk.book.accounts)
 
         # The lists of instruments are limited, because a report is published after almost every fetch.
         return build_progress_report(
@@ -370,8 +372,8 @@ class BookRunner:
             self.seq,
             self.now,
             due=self.running.due,
-            orders=self.orders,
-            requests=self.requests,
+            orders=self.orders,  # the number of orders and cancels so far
+            requests=self.requests,  # the number of questions to models so far
             bars_needed=bars_needed,
             warm_at=self.warm_at(bars_needed),
             gross_quantity=plain(total(position.copy_abs() for position in positions.values())),
@@ -379,11 +381,11 @@ class BookRunner:
             working_orders=open_order_count,
             unanswered_since=self._executor_watch.unanswered_since(desk) if desk else 0,
             stalled=tuple(names_with_stalled_orders)[:MAX_NAMED_INSTRUMENTS],
-            own_executor=has_undeclared_executor,
+            own_executor=has_own_executor_without_account,
             halts=dict(self._halt_reasons) or None,
-            unbooked=unbooked or None,
+            unbooked=unbooked_fill_quantities or None,
             manual=tuple(traded_by_hand[:MAX_NAMED_INSTRUMENTS]),
-            locked=tuple(islice(locked_symbols(desk), MAX_NAMED_INSTRUMENTS)) if desk else (),
+            locked=awaiting_new_signal,
             valuation=value_of(desk) if desk else None,
         )
 
@@ -407,14 +409,18 @@ class BookRunner:
 
     @property
     def bars_needed(self) -> int:
-        """The number of further bars that the book needs to warm up. A strategy file reports its own number."""
+        """The number of further bars that the book needs to warm up.
+
+        A strategy reports a number in each of its answers. For a built-in rule, the desk also counts the bars itself,
+        and the larger number applies.
+        """
         desk = self.running.desk
         if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
-            return self._strategy_bars_needed
+            return self._bars_needed_at_last_answer
 
         # A built-in rule is warm once the instrument with the fewest bars has enough for its indicators.
         fewest_bars = min(instrument.market.bars for instrument in desk.instrument_list)
-        return max(self._strategy_bars_needed, indicators.bars_needed(desk.book) - fewest_bars)
+        return max(self._bars_needed_at_last_answer, indicators.bars_needed(desk.book) - fewest_bars)
 
     def warm_at(self, bars_needed: int) -> int:
         """Return when `bars_needed` more bars will have closed, if one closes in every interval.

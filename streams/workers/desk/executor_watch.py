@@ -66,7 +66,8 @@ class ExecutorWatch(msgspec.Struct):
                 by_order.pop(answer.order, None)
             return
 
-        # A fill is progress, so the order's time starts again. A stop or a take-profit has then become a market order.
+        # An order counts as stalled only `STALLED_NS` after it should have ended. A partial fill is progress, so that
+        # grace period starts again. A stop or a take-profit that fills has become a market order, and gets one too.
         if isinstance(answer, OrderFilled) and (order.protects or order.id in self.should_end_at):
             self.should_end_at[order.id] = max(self.should_end_at.get(order.id, 0), now)
 

@@ -14,7 +14,11 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_state_and_stops, show_value
+from quorum.streams.supervisor.monitoring.metrics import (
+    DeskMeter,
+    set_state_and_stop_price_gauges,
+    set_valuation_gauges,
+)
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -22,7 +26,7 @@ from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.desk.batches import RecordBatch
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots
-from quorum.streams.workers.desk.standing import standing_of
+from quorum.streams.workers.desk.standing import state_and_stop_prices_of
 from quorum.streams.workers.desk.valuation import lacks_essential_prices
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
@@ -51,7 +55,7 @@ class DeskPartition:
         self.kafka = kafka
         self.number = number
         self.publisher = publisher
-        self.given_books = {book.name: book for book in books if partition_of(book.name) == number}
+        self.books_with_supplied_settings = {book.name: book for book in books if partition_of(book.name) == number}
         self.runners: dict[str, BookRunner] = {}
         """The running books; empty before the first record."""
         self._retired_books: set[str] = set()
@@ -79,12 +83,12 @@ class DeskPartition:
 
     # Before a book is fed
 
-    def send_to_dead_letters(self, foreign: JournalFrame) -> None:
+    def send_to_dead_letters(self, stray_frame: JournalFrame) -> None:
         """Send a Kafka record that no sequencer wrote to the dead letters.
 
         Skipping it cannot hide a lost journal record, because those of a book are numbered.
         """
-        raw = RawRecord(JOURNAL, self.number, foreign.offset, 0, foreign.value)
+        raw = RawRecord(JOURNAL, self.number, stray_frame.offset, timestamp_ms=0, value=stray_frame.value)
         letter = refusal(raw, "", "record is not a journal record; who can write to the journal?", time.time_ns())
         self.publisher.send(letter)
         log.critical(
@@ -121,15 +125,16 @@ class DeskPartition:
             self._retired_books.add(book)
             return None
 
-        runner = BookRunner(book, self.given_books.get(book))
+        runner = BookRunner(book, self.books_with_supplied_settings.get(book))
         self.runners[book] = runner
         return runner
 
-    def send_version_and_repeats(self, runner: BookRunner, records: Sequence[Event]) -> None:
-        """Send what must precede a book's decisions on `records`: its software version, and repeated requests."""
-        # An audit needs to know which software has decided, from the first record on.
+    def send_software_version_and_resend_unanswered(self, runner: BookRunner, records: Sequence[Event]) -> None:
+        """Send what must precede a book's decisions on `records`: the Quorum version, and unanswered orders again."""
+        # An audit needs to know which software has decided, from the first record on. The event goes to the topic
+        # `books`, with the settings, so it is left out for a book whose settings the caller has supplied.
         is_beginning = not runner.seq and runner.failure is None
-        if is_beginning and runner.name not in self.given_books:
+        if is_beginning and runner.name not in self.books_with_supplied_settings:
             self.publisher.send(runner.software_event(records[0].observed_at))
 
         # A kill, a resume or a reported difference acts on the open orders, so the executor must know all of them.
@@ -171,12 +176,12 @@ class DeskPartition:
             if runner.seq > reported_seqs.get(book, 0):
                 progress = runner.progress_report()
                 self.unsent_progress[book] = progress
-                show_value(progress)
+                set_valuation_gauges(progress)
                 self._update_price_health(runner, progress.valuation)
 
-            gauges = standing_of(runner, self.unsent_progress.get(book))
+            gauges = state_and_stop_prices_of(runner, self.unsent_progress.get(book))
             if gauges:
-                show_state_and_stops(book, gauges)
+                set_state_and_stop_price_gauges(book, gauges)
 
         self._drop_retired_books()
 

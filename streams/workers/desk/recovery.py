@@ -29,15 +29,15 @@ log = getLogger("quorum.desk")
 
 def load_snapshots(partition: DeskPartition, books: Iterable[str]) -> None:
     """Give each of these books a new runner, restored from its newest sound snapshot if it has one."""
-    runners = {book: BookRunner(book, partition.given_books.get(book)) for book in books}
+    runners = {book: BookRunner(book, partition.books_with_supplied_settings.get(book)) for book in books}
     partition.resume_offsets |= restore(partition.kafka, partition.number, runners)
     partition.runners |= runners
 
 
-def look_up_earlier_software(partition: DeskPartition, books: Collection[str]) -> None:
-    """Find out from the topic `books` whether other software has decided for books that have no snapshot to say so.
+def restore_software_versions(partition: DeskPartition, books: Collection[str]) -> None:
+    """Set the `software` of these books' runners if the topic `books` shows that another Quorum version has decided.
 
-    Their snapshots may be lost or unreadable. The desk would otherwise assume that it made the past decisions itself,
+    The books have no snapshot to say so. The desk would otherwise assume that it made the past decisions itself,
     and send the orders that it would have placed instead.
     """
     if not books:
@@ -103,7 +103,8 @@ def _replay_records(partition: DeskPartition, records: Iterable[Event], offset: 
         if book in muted:
             events = runner.feed(book_records)
         else:
-            partition.send_version_and_repeats(runner, book_records)
+            # A new book names its Quorum version first, and a kill or a resume needs the executor to know all orders.
+            partition.send_software_version_and_resend_unanswered(runner, book_records)
             events = runner.feed(book_records)
             for event in events:
                 partition.publisher.send(event)
@@ -137,13 +138,13 @@ def _resume_sending(partition: DeskPartition, runner: BookRunner) -> None:
     partition.snapshots.save(upgrade_snapshot, partition.resume_offsets[runner.name])
 
 
-def rewind_or_stop(
+def rewind_books_or_stop_if_other_version(
     partition: DeskPartition, disagreeing: Sequence[BookRunner], published: Mapping[str, JournalProcessed]
 ) -> list[str]:
     """Rewind the books that disagree with their `published` progress to their snapshots. Return those that may go on.
 
-    Their events since the snapshot must be sent again. But the orders of other software cannot be decided again, so a
-    book that has such orders is stopped.
+    Their events since the snapshot must be sent again. But if another version of Quorum produced the published ones,
+    this version might send different orders for the same records. Such a book is stopped instead.
     """
     books = [runner.name for runner in disagreeing]
     load_snapshots(partition, books)

@@ -18,7 +18,7 @@ from quorum.streams.supervisor.monitoring.metrics import BookGauges
 from quorum.streams.workers.desk.book_runner import BookRunner
 
 
-def standing_of(runner: BookRunner, progress: JournalProcessed | None) -> BookGauges | None:
+def state_and_stop_prices_of(runner: BookRunner, progress: JournalProcessed | None) -> BookGauges | None:
     """Return a book's state and stop prices for the metrics.
 
     Return None if there is no new `progress` report and the book has not stopped.

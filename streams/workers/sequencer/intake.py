@@ -60,7 +60,7 @@ TIMELESS = frozenset(FILL_TOPICS)
 MARKET_TOPICS = frozenset({"ticks", "bars", "funding", "actions"})
 PUBLIC = MARKET_TOPICS | {"series", "tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
-ADDRESSED = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name not in PUBLIC)
+ONE_BOOK_TOPICS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name not in PUBLIC)
 """Input topics whose records name one book: fills, commands, verdicts and targets."""
 _LOWEST_PRICE_FIELD: dict[type[Event], str] = {
     BarClosed: "low",

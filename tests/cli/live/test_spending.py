@@ -80,7 +80,7 @@ def test_a_book_of_an_earlier_release_continues_without_paid_calls_until_a_yes()
     stored = msgspec.to_builtins(book())
     del stored["budget"]["agreed"]
     old = book_of(msgspec.json.encode(stored).decode())
-    start = Start(old, book(), old, is_edited=False)
+    start = Start(old, book(), old, is_new_or_edited=False)
     assert agreed_restart(start, yes=False) == start
 
     alerts = []

@@ -116,4 +116,4 @@ def _frames(run: RunDir) -> Iterator[Frame]:
     places = [place_of(replayed.archive)] if is_remote else local_places(replayed.archive, run.root)
     if not places:
         raise ArchiveError(f"{run.root}: its archive {replayed.archive} is gone; restore it, or replay the book again")
-    yield from open_archive(places[0], run.book(), replayed.start_ns, replayed.end_ns).unsplit_frames()
+    yield from open_archive(places[0], run.book(), replayed.start_ns, replayed.end_ns).split_adjusted_frames()

@@ -168,7 +168,7 @@ def test_gauges_show_the_newest_values(book: Book) -> None:
     assert isinstance(progress, JournalProcessed)
     assert isinstance(moved, PositionChanged)
     meter.processed(book.name, 1, T0, [moved, tripped])
-    metrics.show_value(progress)
+    metrics.set_valuation_gauges(progress)
     assert value("quorum_book_equity", book=book.name) == 10_012.5
     assert value("quorum_book_position", book=book.name, instrument=BTC) == float(moved.quantity)
     assert value("quorum_breaker_open", book=book.name, key=BTC, rule="flash_move") == 1
@@ -210,8 +210,8 @@ def test_exports_an_open_breaker_after_a_restart() -> None:
 def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
     meter = DeskMeter(6)
     meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
-    metrics.show_value(msgspec.structs.replace(full(JournalProcessed), book=book.name))
-    metrics.show_state_and_stops(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
+    metrics.set_valuation_gauges(msgspec.structs.replace(full(JournalProcessed), book=book.name))
+    metrics.set_state_and_stop_price_gauges(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
     meter.lag(4)
     assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])

@@ -46,7 +46,7 @@ def restart(rig: Rig, file: Book, *failures: Exception) -> Start:
 
 
 def test_the_same_file_changes_nothing(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
-    assert restart(rig, BOOK) == Start(APPLIED, BOOK, APPLIED, is_edited=False)
+    assert restart(rig, BOOK) == Start(APPLIED, BOOK, APPLIED, is_new_or_edited=False)
     assert "strategy.stop_atr" in capsys.readouterr().out
 
 
@@ -57,7 +57,7 @@ def test_an_edit_changes_only_its_own_setting(rig: Rig) -> None:
 
 def test_a_refused_edit_leaves_the_book_as_it_was(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     rig.open_position()
-    as_it_was = Start(APPLIED, APPLIED, APPLIED, is_edited=False)
+    as_it_was = Start(APPLIED, APPLIED, APPLIED, is_new_or_edited=False)
     assert restart(rig, replace(BOOK, cash=Decimal(1))) == as_it_was
     assert "paid out" in capsys.readouterr().err
     assert restart(rig, EDITED, FeedError("no such symbol")) == as_it_was

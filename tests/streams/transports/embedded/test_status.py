@@ -26,7 +26,7 @@ from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY, BookGauges
 from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.standing import standing_of
+from quorum.streams.workers.desk.standing import state_and_stop_prices_of
 from tests.support.agents.builders import BTC, ETH, make_book
 from tests.support.cli.commands import quorum
 from tests.support.streams.transports.embedded.rig import BOOK, Rig, running
@@ -69,7 +69,7 @@ def status(rig: Rig, at: int = 0) -> BookStatus:
         stops: dict[tuple[str, str], float] = {
             (x.instrument, x.stop_kept): float(x.stops[0]) for x in found.holdings if x.stops
         }
-        assert standing_of(host, host.progress_report()) == BookGauges(found.state, found.money, stops)
+        assert state_and_stop_prices_of(host, host.progress_report()) == BookGauges(found.state, found.money, stops)
     return found
 
 

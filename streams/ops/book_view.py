@@ -131,7 +131,7 @@ class BookView(msgspec.Struct, kw_only=True):
     currency: str = ""
     configured_money: Money = "unknown"
     """The kind of money according to the book's settings."""
-    has_seen_own_executor: bool = False
+    has_seen_real_executor: bool = False
     """Whether an executor other than the simulated exchange trades the book."""
     accounts: tuple[str, ...] = ()
     """The venues at which the book names an account."""
@@ -187,9 +187,9 @@ class BookView(msgspec.Struct, kw_only=True):
                 if is_book_start and self.projection.mark is None:
                     self.projection.mark = EquityPoint(event.observed_at, settings.cash, Decimal(0), event.seq)
 
-    def flag_own_executor_if_shown_by(self, acceptance: OrderAccepted) -> None:
-        """Set `has_seen_own_executor` if the user's own executor has accepted this order."""
-        self.has_seen_own_executor |= shows_real_executor(acceptance)
+    def flag_real_executor_if_shown_by(self, acceptance: OrderAccepted) -> None:
+        """Set `has_seen_real_executor` if an executor other than the simulated exchange has accepted this order."""
+        self.has_seen_real_executor |= shows_real_executor(acceptance)
 
     # Executors
 
@@ -197,10 +197,10 @@ class BookView(msgspec.Struct, kw_only=True):
     def money_kind(self) -> Money:
         """Return the kind of money at stake.
 
-        A book whose settings name no account at a venue normally trades on paper. If the user's own executor has taken
-        its orders instead, the money may be real.
+        A book whose settings name no account at a venue normally trades on paper. If a real executor has taken its
+        orders instead of the simulated exchange, that is the user's own, and the money may be real.
         """
-        if self.configured_money == "paper" and self.has_seen_own_executor:
+        if self.configured_money == "paper" and self.has_seen_real_executor:
             return "unknown"
         return self.configured_money
 
@@ -213,10 +213,10 @@ class BookView(msgspec.Struct, kw_only=True):
         unanswered_ns = self.desk_time - self.unanswered_since if self.unanswered_since else 0
 
         # The user's own executor trades any account that Quorum's does not. It may also have taken the orders of a book
-        # without accounts, which would otherwise trade on paper.
+        # without accounts, which would otherwise trade on paper. Any real executor of such a book is the user's.
         venues_with_account = self.accounts
         has_own_executor_account = venues_with_account != self.quorum_executor_venues
-        has_own_executor = has_own_executor_account or (self.has_seen_own_executor and not self.accounts)
+        has_own_executor = has_own_executor_account or (self.has_seen_real_executor and not self.accounts)
         paper_round_trip_ns = 2 * self.simulated_latency_ns
 
         if has_own_executor and unanswered_ns > MAX_ORDER_WAIT_NS:

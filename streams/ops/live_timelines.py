@@ -185,12 +185,12 @@ class TimelineFollower(ABC):
             self.timelines[book] = Timeline(book_of(first_settings.settings), self._new_shelf())
             self.timelines[book].first_seq = self._last_seq_before_window.get(book, 0) + 1
 
-        # An order's acceptance shows the overview whether the user's own executor is at work.
+        # An order's acceptance shows the overview whether a real executor is at work, or the simulated exchange.
         timeline = self.timelines[book]
         book_view = self.overview.books[book]
         for event in pending_events:
             if type(event) is OrderAccepted:
-                book_view.flag_own_executor_if_shown_by(event)
+                book_view.flag_real_executor_if_shown_by(event)
         add_events(timeline, self._pending_events.pop(book))
 
         # The journal and the desk's outputs come on different topics, and a timeline ends where both have been read.

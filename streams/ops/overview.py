@@ -202,7 +202,7 @@ class Overview:
         view.reported_order_count = event.working_orders
         view.unanswered_since = event.unanswered_since
         view.instruments_with_stalled_order = event.stalled
-        view.has_seen_own_executor |= event.own_executor
+        view.has_seen_real_executor |= event.own_executor
         view.halts = event.halts or {}
         view.unbooked = event.unbooked or {}
         view.reported_positions = event.positions
@@ -265,7 +265,7 @@ class Overview:
         if isinstance(event, OrderRejected):
             view.last_rejection = event
         elif isinstance(event, OrderAccepted):
-            view.flag_own_executor_if_shown_by(event)
+            view.flag_real_executor_if_shown_by(event)
 
         # The order itself may be lost or too old to be read. The backup that the executor wrote then replaces it.
         key = view.book, event.order

@@ -56,9 +56,10 @@ def _why_forbidden(book: Book, request: TradeRequested) -> str:
     if book.execution.route:
         return "manual trades cannot be routed; to close a routed position, kill the book"
 
-    # An operator may always close a position, since the kill switch would let them do that anyway.
-    only_closes = request.target == "flat" and not request.needs_confirmation
-    if not (only_closes or book.risk.manual_trades):
+    # An operator may always close a position, since the kill switch would let them do that anyway. A request that
+    # asks for a person's confirmation is only a proposal, and has no such right.
+    is_operators_close = request.target == "flat" and not request.needs_confirmation
+    if not (is_operators_close or book.risk.manual_trades):
         return "the book accepts no manual trades; set `risk.manual_trades: true`"
     return ""
 

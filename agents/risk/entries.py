@@ -158,7 +158,8 @@ def _approve_batch(
         if (instrument, entry.leg.side) in sides_awaiting_answer:
             continue
 
-        size = _size_unless_waiting(headroom, entry, allocation, freeing_orders_by_limit)
+        # An entry that waits for headroom comes back as a rejection, which is tried again once the exits have filled.
+        size = _size_or_reject(headroom, entry, allocation, freeing_orders_by_limit)
         outcome = approvals.obtain_approvals(desk, entry, size) if isinstance(size, ApprovedSize) else size
         if outcome is None:  # a person or the user's risk file has been asked
             sides_awaiting_answer.add((instrument, entry.leg.side))
@@ -191,7 +192,7 @@ def _allocate_headroom(headroom: Headroom, entries: list[OrderIntent]) -> Alloca
     return headroom.allocate(requested, exposures)
 
 
-def _size_unless_waiting(
+def _size_or_reject(
     headroom: Headroom,
     entry: OrderIntent,
     allocation: Allocation,

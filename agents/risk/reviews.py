@@ -105,7 +105,9 @@ def _wide_stop_rejection(
             return too_wide
 
         # The stop covers the position with its working entries, or during a futures roll all that is being rolled.
-        quantity = max(position_unless_closing(instrument, side).quantity, instrument.position_with_entries(side))
+        quantity_with_entries = instrument.position_with_entries(side)
+        kept_or_rolled_quantity = position_unless_closing(instrument, side).quantity
+        quantity = max(kept_or_rolled_quantity, quantity_with_entries)
         loss_if_stopped = quantity * valuation.unit_value(desk, instrument, exact(unit_loss))
         if loss_if_stopped * 100 > valuation.equity(desk) * max_risk_pct:
             return too_wide

@@ -50,9 +50,10 @@ class DeskService(FaustService):
         return {number: started[number].next_offset if number in started else None for number in assigned}
 
     def missing_prices(self) -> str:
-        """Describe which books of this desk lack prices; return "" if none does. Any thread may call this."""
+        """Describe which books on this worker lack prices; return "" if none does. Any thread may call this."""
         descriptions = []
-        for number in self.next_offsets():
+        assigned_partition_numbers = self.next_offsets().keys()
+        for number in assigned_partition_numbers:
             partition = self._role.partitions.get(number)
             if partition is None:
                 continue

@@ -144,6 +144,7 @@ class Sequencer(WorkerService):
         """When the inputs were last known to have no older records."""
         self._pace = pace or Pace()
         self._gather_until_s = 0.0
+        """Until when inputs are collected for the next transaction, by the monotonic clock."""
         self._written_s = 0.0
         """When the last transaction was committed, by the monotonic clock."""
 

@@ -214,6 +214,7 @@ def _on_increased(
         # The adjustment lets the round trip keep its entry price from before the roll. Its size is counted anew below.
         trade.roll_price_adjustment = trade.pending_roll.entry_price - fill.price
         trade.pending_roll = None
+        trade.add_count_at_roll = trade.add_count
         trade.size = 0.0
     else:
         _on_added(trade, fill, lot, filled_leg, share_before=float(quantity_before / quantity))
@@ -305,8 +306,8 @@ def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, s
         trade.stops_by_entry[fill.order] = stop
 
     # The gain in earlier futures contracts belongs only to the share of the position that came from them.
-    # Without any add, this fill only continues the roll's entry, and so all of the position came from them.
-    if trade.add_count:
+    # Without an add since the roll, this fill only continues the roll's entry, so all of the position came from them.
+    if trade.add_count > trade.add_count_at_roll:
         trade.roll_price_adjustment *= exact(share_before)
 
 

@@ -275,6 +275,8 @@ class Trade(Struct):
     roll_price_adjustment: Decimal = field(default=ZERO, name="entry_offset")
     """Added to the average entry price, this accounts for the gain in earlier futures contracts."""
     exit_state: ExitState | None = None
+    add_count_at_roll: int = 0
+    """This is what `add_count` was when the position entered its present futures contract."""
 
 
 class SignalEnd(Struct, frozen=True):

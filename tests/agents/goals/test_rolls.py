@@ -14,11 +14,13 @@ from tests.support.agents.trading import LOOSE_LIMITS
 pytestmark = both_sides
 
 
-def closing(side: int, *legs: Leg, multiplier: int = 50, **sections: Any) -> Mirrored:
+def closing(side: int, *legs: Leg, multiplier: int = 50, adds: int = 0, **sections: Any) -> Mirrored:
     """Return a book whose roll has just begun, in minute 20. The next contract costs 103 and the old one 100."""
     contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900, multiplier=multiplier)]
     book = Mirrored(side, contracts, risk=LOOSE_LIMITS | {"order_pct": None}, **sections)
     book.hold(*legs)
+    for _ in range(adds):
+        book.fill("entry")
     book.minute = 20
     book.play(bar(19, 100.0, key=NEAR), bar(19, book.mirror(103), key=FAR), clock(19), clock(20))
     book.key = FAR
@@ -94,6 +96,15 @@ def test_an_add_after_a_roll_is_averaged_with_the_first_entry_plus_the_spread(si
     book.fill("entry", 107)
     book.want(leg(1, stop_pct=10))
     assert book.orders() == {f"stop at {book.mirror(book.mirror(105) * (1 - side / 10)):g}"}
+
+
+@pytest.mark.parametrize("fills", [["10"], ["4", "6"]])
+def test_a_position_with_an_add_keeps_its_entry_price_however_its_roll_fills(side: int, fills: list[str]) -> None:
+    book = closing(side, leg(0.5), leg(1, 100), adds=1)
+    book.fill("exit")
+    for quantity in fills:
+        book.fill("entry", 108, quantity)
+    assert book.desk.instruments[FAR].entry_price() == book.mirror(103)
 
 
 def test_a_roll_that_has_entered_in_part_counts_as_that_part(side: int) -> None:

@@ -19,7 +19,7 @@ class PublicApi(griffe.Extension):
 
     def on_function_instance(self, *, func: griffe.Function, **_: object) -> None:
         """Remove `bar` and `last` from an indicator's signature. Quorum passes them, and not the caller."""
-        if any(str(each.value) == "indicator" for each in func.decorators):
+        if any(str(each.value).startswith("built_in(") for each in func.decorators):
             func.parameters = griffe.Parameters(*list(func.parameters)[2:])
 
     def on_package(self, *, pkg: griffe.Module, **_: object) -> None:

@@ -53,18 +53,29 @@ class SequencerCheckpoint(msgspec.Struct, frozen=True):
     """
     has_shut_down: bool = False
     """Whether the sequencer wrote this record as it stopped. Without one, its successor reports a crash."""
+    waits_for: list[str] = []
+    """The books whose desk is so far behind that the sequencer holds prices back."""
 
     def by_partition(self) -> dict[PartitionId, int]:
         """Return the next offset to read in each input partition."""
-        return {
-            (topic, int(partition)): offset
-            for topic, offset_by_partition in self.offsets.items()
-            for partition, offset in offset_by_partition.items()
-        }
+        return _by_partition(self.offsets)
+
+    def read_until(self) -> dict[PartitionId, int]:
+        """Return how far each input partition has been read, including the markers that follow its last record."""
+        return _by_partition(self.offsets) | _by_partition(self.passed)
 
     def fills_read(self, partition: int) -> int:
         """Return the next offset to read in a partition of `fills`."""
         return self.offsets.get(FILLS, {}).get(str(partition), 0)
+
+
+def _by_partition(offsets: dict[str, dict[str, int]]) -> dict[PartitionId, int]:
+    """Flatten offsets by topic and partition. It works on copies, since a sequencer's thread may change them."""
+    return {
+        (topic, int(partition)): offset
+        for topic, offset_by_partition in offsets.copy().items()
+        for partition, offset in offset_by_partition.copy().items()
+    }
 
 
 def partitions_of(topics: Iterable[str]) -> list[PartitionId]:

@@ -171,6 +171,12 @@ class Sequencer(WorkerService):
         self.journaled_count = 0
         """The number of journal records written since the start."""
         self.refused_count = 0
+        self.waits_for: list[str] = []
+        """The books for whose desk prices are held back. Any thread may read it."""
+
+    def next_offsets(self) -> dict[PartitionId, int]:
+        """Return the next offset to read in each input partition; nothing without books. Any thread may call this."""
+        return self._journal.next_offsets() if self._books else {}
 
     def turns(self) -> Turns:
         """Merge the input topics into this partition's journal. It yields between steps, so the worker can stop it.
@@ -292,7 +298,6 @@ class Sequencer(WorkerService):
         finally:
             inputs.close()
             self._journal.close()
-            self._meter.forget()
 
     def _take_over(self) -> bool:
         """Open the journal, and restore its books, time and offsets. Return whether to read more than commands."""
@@ -441,7 +446,6 @@ class Sequencer(WorkerService):
             for book in self._books:
                 self._journal.append_clock(book, now, journaled)
             self._next_clock_at = now - now % TICK_NS + TICK_NS
-            self._meter.lags(inputs.lags())
         else:
             for book in sorted(books_to_decide(journaled, is_behind=inputs.is_behind) & self._books.keys()):
                 self._journal.end_moment(book, journaled)
@@ -596,6 +600,7 @@ class Sequencer(WorkerService):
         """Publish the queued dead letters and alerts, and commit journal records together with the input offsets."""
         for book in self._journal.pop_books_with_lost_fills():
             self._alerts.append(loss_alert(FILLS, book, self._journal_clock()))
+        self._journal.waits_for = self.waits_for
         self._journal.write(journaled, [*self._dead_letters, *self._alerts])
         self._written_s = time.monotonic()
         if journaled and self._strategies:

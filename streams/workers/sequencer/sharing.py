@@ -31,8 +31,6 @@ BATCH_OVERHEAD_BYTES = 2_000
 """Memory that a batch takes besides its records."""
 STALLED_S = 1.0
 """A read that takes longer than this is stuck, so records may be waiting."""
-ENDS_REFRESH_INTERVAL_S = 1.0
-"""Seconds between updates of the inputs' ends, which the metrics show, and of the topics that have grown."""
 log = getLogger("quorum.inputs")
 
 
@@ -120,11 +118,7 @@ class _SharedReader:
         """
         self.is_behind = inputs.is_behind
         self.has_failed = False
-
-        self.cached_ends: list[tuple[str, int, int]] = []
-        """The topic, partition and end offset of each input, as of a recent read."""
         self.grown_topics: list[str] = []
-        self.ends_refreshed_at_s = 0.0
 
     def add(self, batch: _Batch, *, keep_consumed: bool) -> None:
         """Append a batch. Drop the oldest ones if memory is short, or if all subscriptions have consumed them.
@@ -282,18 +276,6 @@ class Subscription:
                 reader.is_behind = True
             self.is_behind = reader.is_behind or reader.has_unconsumed_batches_for(self)
 
-    def lags(self) -> list[tuple[str, int, int]]:
-        """Return topic, partition and number of unread offsets of each input whose end is known, as of a recent read.
-
-        The consumer is not asked, because any call to it waits while another sequencer polls.
-        """
-        next_offsets = dict(zip(self._reader.inputs.partitions, self._next_offsets, strict=True))
-        lags = []
-        for topic, number, end_offset in self._reader.cached_ends:
-            if end_offset >= 0:  # negative if unknown
-                lags.append((topic, number, max(end_offset - next_offsets[topic, number], 0)))
-        return lags
-
     def _choose_reader(self) -> None:
         """Move to another sequencer's reader if possible, or open a new one if the present one no longer serves.
 
@@ -383,12 +365,7 @@ class Subscription:
             # If a suspected backlog turns out to be empty, the sequencers should learn that at once.
             is_backlog_empty = bool(backlog_ends) and not reader.inputs.is_behind
             records = reader.inputs.poll(0.0 if is_backlog_empty else wait_s)
-
-            # Only the reading thread may ask the consumer, so it does that for the others too.
-            if time.monotonic() > reader.ends_refreshed_at_s + ENDS_REFRESH_INTERVAL_S:
-                reader.cached_ends = list(reader.inputs.cached_ends())
-                reader.ends_refreshed_at_s = time.monotonic()
-                reader.grown_topics = reader.inputs.grown_topics
+            reader.grown_topics = reader.inputs.grown_topics
             batch = _Batch(records, reader.end_offsets, reader.inputs)
         finally:
             with self._readers.lock:

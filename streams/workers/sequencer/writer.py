@@ -81,6 +81,8 @@ class Journal(JournalNumbering):
         """How far reading had come, where that is beyond `offsets`."""
         self.has_shut_down = False
         """Whether the newest Kafka record ends its writer's work. Set it before that last `write`."""
+        self.waits_for: list[str] = []
+        """The books for whose desk the sequencer holds prices back."""
         self._landmarks: dict[str, Landmarks] = {}
         """By book, the ids of records that `fills` must still have. A missing one shows that records were lost."""
 
@@ -289,7 +291,13 @@ class Journal(JournalNumbering):
         # Landmarks are the ids of fills by which a loss of records is detected. A retired book has no `seq`, and
         # needs none.
         landmarks = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return SequencerCheckpoint(self.seqs, self.offsets, landmarks, self.furthest_read_offsets, self.has_shut_down)
+        return SequencerCheckpoint(
+            self.seqs, self.offsets, landmarks, self.furthest_read_offsets, self.has_shut_down, self.waits_for
+        )
+
+    def next_offsets(self) -> dict[PartitionId, int]:
+        """Return how far each input partition has been read. Any thread may call this."""
+        return SequencerCheckpoint(offsets=self.offsets, passed=self.furthest_read_offsets).read_until()
 
     def write(self, journaled: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Publish `events` (dead letters and alerts), then commit `journaled` together with the input offsets.

@@ -202,7 +202,7 @@ def test_sequencers_read_added_partitions_from_their_first_record_and_share_a_re
         while not readers:
             follower.turn()
         follower.catch_up()
-        assert follower.inputs.lags() == [(TICKS.name, n, 0) for n in range(5)]
+        assert len(follower.offsets[TICKS.name]) == 5
 
     stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])
     assert readers == [1]
@@ -228,32 +228,8 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         stage.kernel.sleep(2)
         other.turn()
         assert other.inputs.is_behind
-        monkeypatch.delattr(
-            inputs.InputPartitions, "cached_ends"
-        )  # a real consumer would make it wait for the other thread
-        assert len(other.inputs.lags()) == TICKS.partitions
-        monkeypatch.setattr(inputs.InputPartitions, "cached_ends", lambda _: (), raising=False)
 
     stage.run(watch)
-
-
-def test_the_lag_counts_the_offsets_left_where_the_end_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage(1)
-    stage.write_backlog()
-
-    def follow() -> None:
-        for end, lag in ((RECORDS + 10, 10), (RECORDS - 1, 0)):
-            monkeypatch.setattr(
-                inputs.InputPartitions, "cached_ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)]
-            )
-            follower = Follower(stage, "A")
-            follower.begin()
-            follower.catch_up()
-            follower.turn(2)
-            assert follower.inputs.lags() == [(TICKS.name, 0, lag)]
-            follower.inputs.close()
-
-    stage.run(follow)
 
 
 def test_a_failed_read_ends_every_sequencer_that_shares_it() -> None:

@@ -17,9 +17,10 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check, check_read
-from quorum.schemas.dialects import FAUST_FIELD, from_faust, unframed
+from quorum.schemas.dialects import FAUST_FIELD, frame_length, from_faust, unframed
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer
+from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.fields import PLAIN_DECIMAL
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.schemas.values import record_test, unbounded
@@ -35,6 +36,7 @@ _encoder = msgspec.json.Encoder(decimal_format="string", order="deterministic")
 encode: Callable[[msgspec.Struct], bytes] = _encoder.encode
 """Return the canonical bytes of an event or a record."""
 
+_QUOTE = ord('"')
 _ESCAPE, _DELETE = b"\\\x7f"
 """The only characters besides printable ones in canonical ASCII JSON. As integers, because `in` finds those faster."""
 UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -42,6 +44,7 @@ UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _PATH = re.compile(r" - at `\$\.?(?P<field>.*)`$", re.DOTALL)
 _NAMED = re.compile(r"Object (?P<what>missing required|contains unknown) field `(?P<field>.*)`$", re.DOTALL)
 _STRING = re.compile(rb'"((?:[^"\\]|\\.)*+)"(\s*:)?', re.DOTALL)
+_PLAIN_NAME = re.compile(rb'"(\w+)"\s*:')
 _PLAIN_DECIMAL = re.compile(PLAIN_DECIMAL)
 _FAUST_MARK = f'"{FAUST_FIELD}"'.encode()
 
@@ -78,21 +81,40 @@ class Catalogue:
         union: Any = reduce(or_, self._types.values())
         return msgspec.json.Decoder(union)
 
-    def decode(self, payload: bytes) -> Event:
-        """Decode and validate one event.
+    @cached_property
+    def _flat_types(self) -> frozenset[type[Event]]:
+        """The types of ticks and bars. They have no decimals, no nested records and no older versions."""
+        return frozenset(kind for kind, version in self._versions.items() if kind in MARKET_EVENTS and version == 1)
+
+    def parse(self, payload: bytes) -> Event | None:
+        """Return a record's event without validating it, or None if only `decode` can read it or say what is wrong."""
+        try:
+            return self._decoder.decode(payload)
+        except UNREADABLE:
+            frame_bytes = frame_length(payload)
+        try:
+            return self._decoder.decode(payload[frame_bytes:]) if frame_bytes else None
+        except UNREADABLE:
+            return None
+
+    def decode(self, payload: bytes, parsed: Event | None = None) -> Event:
+        """Decode and validate one event. `parsed` is what `parse` has returned for it, if it was called before.
 
         Raises RefusedError, which names the event, the field and the reason, if the record is incomplete, unknown or
         invalid, or if decoding would change a value.
         """
         if len(payload) > MAX_RECORD_BYTES:
             raise RefusedError("record", "", f"is longer than {MAX_RECORD_BYTES:,} bytes")
-        try:
-            event = self._decoder.decode(payload)
-        except UNREADABLE:
+        event = self.parse(payload) if parsed is None else parsed
+        if event is None or event.v != self._versions[type(event)]:
             return self._read(payload)
-        if event.v != self._versions[type(event)] or encode(event) != payload:
+
+        # Parsing may hide a repeated name or change a decimal. Neither has happened in canonical bytes. A tick or a bar
+        # has no decimals, so in any other spelling only its names need a check.
+        canonical = encode(event)
+        if canonical != payload and not (type(event) in self._flat_types and _has_distinct_names(payload, canonical)):
             return self._read(payload)
-        check_read(event, printable=payload.isascii() and _ESCAPE not in payload and _DELETE not in payload)
+        check_read(event, printable=canonical.isascii() and _ESCAPE not in canonical and _DELETE not in canonical)
         return event
 
     def decode_trusted(self, payload: bytes) -> Event:
@@ -173,6 +195,24 @@ def version_of(kind: type[Event]) -> int:
     return int(version)
 
 
+def _has_distinct_names(payload: bytes, canonical: bytes) -> bool:
+    """Return True if a record without nested objects certainly has no name twice. `canonical` is its event's encoding.
+
+    This is much faster than `_parsed`, which decides the other cases.
+    """
+    # An escape could hide a quote, or spell a name in another way. An escaped slash, which PHP writes, does neither.
+    if _ESCAPE in payload and payload.count(b"\\") != payload.count(b"\\/"):
+        return False
+
+    # The record has every name and text of its canonical form. Any further name would take further quotes.
+    if payload.count(_QUOTE) == canonical.count(_QUOTE):
+        return True
+
+    # It has further names, usually those of defaults that its serializer writes out.
+    names = _PLAIN_NAME.findall(payload)
+    return len(set(names)) == len(names)
+
+
 def _parsed(payload: bytes) -> dict[str, Any]:
     """Return the record as maps and lists.
 
@@ -246,6 +286,7 @@ def _refusal(kind: str, event_id: str, error: Exception) -> RefusedError:
 
 
 CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
+parse = CATALOGUE.parse
 decode = CATALOGUE.decode
 decode_trusted = CATALOGUE.decode_trusted
 plain_json = CATALOGUE.plain_json

@@ -5,7 +5,7 @@ snapshot even if instruments were added, removed or reordered. A change that wou
 refused.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal, localcontext
 from typing import Any, cast
 
@@ -25,6 +25,8 @@ from quorum.agents.policy.setting_changes import (
 )
 from quorum.agents.risk.limits import withdrawable
 from quorum.agents.settings import new_desk, with_new_settings
+from quorum.agents.skipping import SearchPace
+from quorum.agents.skipping_live import end_of_ticks, skip_quiet
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import advance_to, step
 from quorum.ledger.money import CONTEXT, plain, total
@@ -62,11 +64,32 @@ class RunningBook:
         self._settings = "" if book is None else settings_of(book)
         """As they were journaled. A later release may encode the same book with more settings."""
         self.is_retired = False
+        self._pace = SearchPace(instrument_count=1)
 
     @property
     def due(self) -> int:
         """Time of the next clock event that the book needs, in ns."""
         return NEVER if self.desk is None or self.is_retired else self.desk.decision_due_at
+
+    def skip_quiet_ticks(self, records: Sequence[Event]) -> Iterator[Event]:
+        """Apply the quiet ticks among the next journal records in bulk, and yield all other records.
+
+        `records` must continue the journal without a gap. The caller must pass each yielded record to `process` before
+        it takes the next. The last record is always yielded. A skipped tick causes no event and closes no bar.
+        """
+        last = len(records) - 1
+        lo = 0
+        while last - lo >= self._pace.fewest_skipped:
+            # The record after a run of ticks may replace the desk, or retire the book.
+            desk = None if self.is_retired else self.desk
+            hi = end_of_ticks(desk, records, lo, last) if desk else lo
+            if desk and hi > lo:
+                if self._pace.instrument_count != len(desk.instruments):
+                    self._pace = SearchPace(len(desk.instruments))
+                yield from skip_quiet(desk, records[lo:hi], self._pace)
+            yield records[hi]
+            lo = hi + 1
+        yield from records[lo:]
 
     def process(self, record: Event) -> list[Event]:
         """Apply the next journal record to the book, and return the events that it causes, such as orders.

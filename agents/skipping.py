@@ -12,22 +12,24 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import repeat
 from math import inf
-from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from quorum.agents import agenda
 from quorum.agents.breakers import losses, markets
-from quorum.agents.consensus import scoring
+from quorum.agents.consensus import questions, scoring
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES, trading_date_of
-from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
+from quorum.agents.goals import following
+from quorum.agents.ingestion.bars import FROM_BARS, trading_date_of
+from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks, times_within_bar
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.state.consensus import InstrumentCalls, Voting
+from quorum.agents.state.consensus import InstrumentCalls
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import pass_price_to_stages, stop_error
 from quorum.market.bar_block import BarBlock
-from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
+from quorum.market.frame import BAR, Floats, Frame, Ints, Row
+from quorum.market.tick_block import TickBlock
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import bars_of, candle_of
@@ -36,6 +38,10 @@ from quorum.series.streaming import Bars
 
 MAX_BULK_ROWS = 16_384
 """Maximum number of rows that are examined at once."""
+FEWEST_SKIPPED = 16
+"""Number of one instrument's ticks from which it is cheaper to skip them together than to take each."""
+MAX_ROWS_BETWEEN_SEARCHES = 1_024
+"""Number of rows after which quiet ticks are searched for again, however little the last searches have found."""
 MAX_WATCHED_ROWS = 2_048
 """Number of bars that are prepared at once while a breaker may stop at any of them."""
 _BAR_LENGTH_COLUMN = 5
@@ -46,163 +52,187 @@ OrderBounds = Sequence[tuple[int, int, float, float]]
 the second, and any price at or below the first price or at or above the second."""
 
 
-class QuietRange(NamedTuple):
-    """The prices and times within which an instrument's ticks trigger nothing. The default range is empty."""
-
-    low: float = inf
-    high: float = -inf
-    since: int = 0
-    until: int = 0
+QuietRange = tuple[float, float, int, int, int]
+"""What an instrument's ticks must keep to in bulk: the lowest and the highest price, the earliest time, and the times
+before which a trade and a quote must have occurred. It is a plain tuple, because each search builds many."""
+_NO_TICKS: QuietRange = inf, -inf, 0, 0, 0
 
 
 # Ticks
 
 
-def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
-    """Return the prices and times within which an instrument's next ticks can be applied in bulk."""
-    market = instrument.market
+class SearchPace:
+    """Says how far to search for quiet ticks, and how often. That changes only the speed, so it is not saved.
 
-    # An exchange rate revalues other positions at each tick, and a roll compares the prices of two contracts.
-    is_exchange_rate = instrument.index in desk.rates.converted_by
-    is_in_roll_chain = instrument.spec.roll_to or instrument.name in desk.predecessors
-    # The next tick also ends the valuation of a new position at its fill price.
-    is_valued_at_fill = instrument.fill_markup.multiple != 1.0
-    # The last decision may have asked for the next one after a given count of bars, whatever the price.
-    has_watched_bar_closed = market.bars >= instrument.decide_at_bar_count
-    needs_every_tick = is_exchange_rate or is_in_roll_chain or is_valued_at_fill or has_watched_bar_closed
-    if needs_every_tick:
-        return QuietRange()  # an empty range
+    Attributes:
+        fewest_skipped: Number of ticks from which a search pays off.
+        rows_to_search: Number of rows that the next search may examine.
+        rows_to_step: Number of rows to apply one by one before the next search.
+    """
 
-    since = market.priced_at
-    if market.source == FROM_BARS:
-        # If the feed of bars stays silent for two bars, a tick takes over from it.
-        until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
-    elif market.source in (FROM_QUOTES, FROM_TRADES) and market.forming:
-        # Bars are built from ticks, so the first tick after the bar's or the session's end closes one.
-        session_end = instrument.calendar.closes_at(since) if instrument.calendar else NEVER
-        until = min(market.forming.end * NS_PER_S, session_end)
-    else:
-        return QuietRange()
+    def __init__(self, instrument_count: int) -> None:
+        """Start with the shortest search, for a book with this number of instruments."""
+        self.instrument_count = instrument_count
+        # An instrument's first tick in a search costs almost as much as a step.
+        self.fewest_skipped = FEWEST_SKIPPED + min(instrument_count - 1, 3 * FEWEST_SKIPPED)
+        # The cost of a search grows with the instruments that it meets, and hardly with its rows.
+        self._fewest_searched = max(2 * self.fewest_skipped, MAX_BULK_ROWS // (instrument_count * instrument_count))
+        self.rows_to_search = self._fewest_searched
+        self.rows_to_step = 1
 
-    # The range also ends where a tick could start or end the scoring of a voter's call.
-    open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
-    if open_calls:
-        since = max(since, open_calls.last_started_at)
-        until = min(until, open_calls.skip_checks_until)
-
-    # The last decision has set the prices between which it needs no review.
-    return QuietRange(instrument.min_quiet_price, instrument.max_quiet_price, since, until)
+    def adapt(self, skipped: int, searched: int) -> None:
+        """Take note of a search. The less it has found, the shorter the next one is, and the later it comes."""
+        has_paid_off = skipped >= self.fewest_skipped
+        self.rows_to_step = 2 if has_paid_off else min(2 * self.rows_to_step, MAX_ROWS_BETWEEN_SEARCHES)
+        if skipped < searched:
+            self.rows_to_search = max(self._fewest_searched, self.rows_to_search // 4, skipped)
+        else:
+            self.rows_to_search = max(self.rows_to_search, min(4 * skipped, MAX_BULK_ROWS))
 
 
-def _calls_scored_by_ticks(voting: Voting, instrument: InstrumentState, bar_s: int) -> InstrumentCalls | None:
-    """Return an instrument's open calls, unless they are scored on daily bars."""
-    return voting.outcomes.calls.get(instrument.name) if bar_s < DAY_S else None
-
-
-def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int) -> int:
+def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int, max_rows: int) -> int:
     """Return the index of the first row from `lo` on that is too late to be applied in bulk with those before it.
 
-    That is the first at or after `until`, or at any time at which the desk has something to do.
+    That is the first that is observed at or after `until`, or once the desk's present bar or period of losses is over.
     """
-    if desk.watches_losses:
-        until = min(until, desk.breakers.day_end + 1)  # the daily loss restarts after the day's last tick
+    if desk.watches_losses and desk.is_backtest_without_late_bars:
+        until = min(until, desk.breakers.day_end + 1)  # its daily loss restarts after the day's last tick
 
     bar_ns = desk.bar_s * NS_PER_S
     bar_end = (desk.now // bar_ns + 1) * bar_ns
     # The rolling loss keeps one peak of equity for each slot of time.
     loss_slot_end = (desk.now // losses.SLOT_NS + 1) * losses.SLOT_NS
-    until = min(until, desk.decision_due_at, bar_end, loss_slot_end)
-    return lo + int(frame.observed_at[lo : lo + MAX_BULK_ROWS].searchsorted(until))
+    until = min(until, bar_end, loss_slot_end)
+    return lo + int(frame.observed_at[lo : lo + max_rows].searchsorted(until))
 
 
-def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
-    """Apply the quiet ticks from row `lo` on. Return the index of the first row that needs a decision, or else `hi`."""
-    # A book whose bars arrive late must see each row.
-    if desk.has_late_bars:
-        return lo
+def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> int:
+    """Apply the quiet ticks from row `lo` on, which is the journal's record `first_seq`.
 
-    # A quote's price is midway between its bid and its ask. A trade's price is its first value.
-    ticks = frame.cut(lo, hi)
-    values = ticks.values
-    prices = np.where(ticks.kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0])
-    indices = np.bincount(ticks.instrument).nonzero()[0].tolist()
-    rows_by_instrument = {desk.instrument_list[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
-
+    Return the index of the first row that needs a step, or else `hi`.
+    """
     # Skip up to the first tick that matters to its instrument, or that may trip a breaker on the book's equity.
-    needs_step = _ticks_that_need_a_step(desk, ticks, prices, rows_by_instrument)
-    quiet_count = int(needs_step.argmax()) if needs_step.any() else len(ticks)
-    if quiet_count > 0 and desk.watches_losses:
-        equity_changes = _equity_changes(desk, prices, rows_by_instrument)
-        quiet_count = losses.apply_ticks(desk, equity_changes[:quiet_count], ticks.observed_at[:quiet_count])
-    if quiet_count == 0:
+    ticks = TickBlock.of_rows(frame, lo, hi)
+    end = int(ticks.rows[_needs_step(desk, ticks)].min(initial=hi))
+    if end > lo and desk.watches_losses:
+        equity_changes = np.empty(hi - lo)
+        equity_changes[ticks.rows - lo] = _equity_changes(desk, ticks)
+        end = lo + losses.apply_ticks(desk, equity_changes[: end - lo], frame.observed_at[lo:end])
+    if end == lo:
         return lo
 
-    for instrument, rows in rows_by_instrument.items():
-        quiet_rows = rows[: rows.searchsorted(quiet_count)]
-        if len(quiet_rows) > 0:
-            _apply_ticks(desk, instrument, ticks, quiet_rows, prices[quiet_rows])
+    _apply_ticks(desk, ticks.where(ticks.rows < end))
 
     # Each tick is a journal record, and counts as if `step` had seen it.
-    desk.seq += quiet_count
+    desk.seq = first_seq + (end - lo) - 1
     desk.equity_changed_seq = desk.seq
-    desk.now = max(desk.now, ticks.observed_at.item(quiet_count - 1))
-    return lo + quiet_count
+    desk.now = max(desk.now, frame.observed_at.item(end - 1))
+    return end
 
 
-def _ticks_that_need_a_step(
-    desk: Desk, ticks: Frame, prices: Floats, rows_by_instrument: dict[InstrumentState, Ints]
-) -> NDArray[np.bool_]:
+def _needs_step(desk: Desk, ticks: TickBlock) -> NDArray[np.bool_]:
     """Return for each row whether it is a bar, is outside its instrument's quiet range, or may trip a breaker."""
-    breaker_settings = desk.book.breakers
-    needs_step: NDArray[np.bool_] = ticks.kind == BAR
-    if breaker_settings.max_spread_bps:
+    instruments = desk.instrument_list
+    ranges = [quiet_range(desk, instruments[index]) for index in ticks.indexes]
+    low, high, since, trades_until, quotes_until = map(ticks.for_each_tick, zip(*ranges, strict=True))
+    times = ticks.frame.occurred_at[ticks.rows]
+
+    needs_step: NDArray[np.bool_] = ticks.frame.kind[ticks.rows] == BAR
+    needs_step |= (ticks.prices < low) | (ticks.prices > high)
+    needs_step |= (times < since) | (times >= np.where(ticks.is_quote, quotes_until, trades_until))
+
+    settings = desk.book.breakers
+    if settings.max_spread_bps:
         # 10,001 instead of 10,000 basis points errs towards a step, so that rounding cannot hide a breach.
-        spreads = ticks.values[:, 1] - ticks.values[:, 0]
-        needs_step |= (ticks.kind == QUOTE) & (10_001.0 * spreads > breaker_settings.max_spread_bps * abs(prices))
-
-    for instrument, rows in rows_by_instrument.items():
-        quiet = quiet_range(desk, instrument)
-        tick_prices = prices[rows]
-        tick_times = ticks.occurred_at[rows]
-        is_price_watched = (tick_prices < quiet.low) | (tick_prices > quiet.high)
-        is_time_watched = (tick_times < quiet.since) | (tick_times >= quiet.until)
-        needs_step[rows] |= is_price_watched | is_time_watched
-
-        # Bars that are built from quotes switch to trades with the first trade.
-        if instrument.market.source == FROM_QUOTES:
-            needs_step[rows] |= ticks.kind[rows] == TRADE
-        if breaker_settings.max_move_pct:
-            needs_step[rows] |= markets.may_be_fast(instrument, tick_prices, breaker_settings.max_move_pct)
+        spreads = ticks.column(1) - ticks.column(0)
+        needs_step |= ticks.is_quote & (10_001.0 * spreads > settings.max_spread_bps * abs(ticks.prices))
+    if settings.max_move_pct:
+        needs_step |= markets.may_be_fast(desk, ticks, settings.max_move_pct)
     return needs_step
 
 
-def _equity_changes(desk: Desk, prices: Floats, rows_by_instrument: dict[InstrumentState, Ints]) -> Floats:
+def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
+    """Return the prices and times within which an instrument's next ticks can be applied in bulk."""
+    # A roll compares the prices of two contracts at each tick.
+    if instrument.spec.roll_to or instrument.name in desk.predecessors:
+        return _NO_TICKS
+    # An exchange rate revalues other positions, and the next tick ends the valuation of a position at its fill price.
+    if desk.watches_losses and (instrument.index in desk.rates.converted_by or instrument.fill_markup.multiple != 1.0):
+        return _NO_TICKS
+
+    since, trades_until, quotes_until = times_within_bar(instrument, desk.bar_s)
+    if desk.has_voters:
+        if desk.has_late_bars and questions.would_price_wake_question(desk, instrument):
+            return _NO_TICKS
+
+        # The range also ends where a tick could start or end the scoring of a voter's call.
+        if open_calls := _calls_scored_by_ticks(desk, instrument):
+            since = max(since, open_calls.last_started_at)
+            trades_until = min(trades_until, open_calls.skip_checks_until)
+            quotes_until = min(quotes_until, open_calls.skip_checks_until)
+
+    low, high = _quiet_prices(desk, instrument) if instrument.name in desk.dirty else _unwatched_prices(instrument)
+    return low, high, since, trades_until, quotes_until
+
+
+def _unwatched_prices(instrument: InstrumentState) -> tuple[float, float]:
+    """Return the lowest and highest price at which the last decision needs no review. There may be none."""
+    # It may have asked for the next one after a given count of bars, whatever the price.
+    if instrument.market.bars >= instrument.decide_at_bar_count:
+        return inf, -inf
+    return instrument.min_quiet_price, instrument.max_quiet_price
+
+
+def _quiet_prices(desk: Desk, dirty: InstrumentState) -> tuple[float, float]:
+    """Return the lowest and highest price of a quiet tick in a dirty instrument, which may await a clock event long.
+
+    A watched price only asks for that decision again, unless it would make another listing of the symbol dirty too.
+    """
+    low, high = (-inf, inf) if dirty.routed_listing.name in desk.dirty else _unwatched_prices(dirty)
+    if dirty.trade:
+        lowest, highest = following.prices_within_best(desk.book.exits, dirty, dirty.trade)
+        return max(low, lowest), min(high, highest)
+    return low, high
+
+
+def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> InstrumentCalls | None:
+    """Return an instrument's open calls, unless they are scored on daily bars."""
+    return desk.voting.outcomes.calls.get(instrument.name) if desk.bar_s < DAY_S else None
+
+
+def _equity_changes(desk: Desk, ticks: TickBlock) -> Floats:
     """Return by how much each tick changes the book's equity: the price's change times the position."""
-    changes = np.zeros(len(prices))
-    for instrument, rows in rows_by_instrument.items():
-        equity_per_point = desk.breakers.equity_per_point.get(instrument.name)
-        if equity_per_point and instrument.name in desk.active_instruments:
-            tick_prices = prices[rows]
-            previous_prices = np.concatenate(([instrument.market.price], tick_prices[:-1]))
-            changes[rows] = equity_per_point * (tick_prices - previous_prices)
+    instruments = [desk.instrument_list[index] for index in ticks.indexes]
+    equity_per_point = [
+        desk.breakers.equity_per_point.get(instrument.name, 0.0) if instrument.name in desk.active_instruments else 0.0
+        for instrument in instruments
+    ]
+    previous_prices = np.empty_like(ticks.prices)
+    previous_prices[1:] = ticks.prices[:-1]
+    previous_prices[ticks.starts] = [instrument.market.price for instrument in instruments]
+    changes: Floats = ticks.for_each_tick(equity_per_point) * (ticks.prices - previous_prices)
     return changes
 
 
-def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: Ints, prices: Floats) -> None:
-    """Apply in bulk one instrument's ticks that call for no decision.
+def _apply_ticks(desk: Desk, ticks: TickBlock) -> None:
+    """Apply quiet ticks to the last prices and forming bars, the open calls, and the fast-move breaker's windows."""
+    record_ticks(desk, ticks)
 
-    They update its last price and forming bar, the scores of open calls, and the fast-move breaker's highs and lows.
-    """
-    record_ticks(instrument.market, ticks, rows, prices)
-
-    open_calls = _calls_scored_by_ticks(desk.voting, instrument, desk.bar_s)
-    if open_calls:
-        scoring.buffer_high_low(open_calls, float(prices.max()), float(prices.min()))
+    if desk.has_voters:
+        for index, high, low in zip(ticks.indexes, ticks.highs(), ticks.lows(), strict=True):
+            if open_calls := _calls_scored_by_ticks(desk, desk.instrument_list[index]):
+                scoring.buffer_high_low(open_calls, high, low)
 
     if desk.book.breakers.max_move_pct:
-        # A tick cannot have occurred after it was observed, whatever its source's clock says.
-        times = np.minimum(ticks.occurred_at, ticks.observed_at)[rows]
-        markets.record_ticks(desk.book, instrument, prices, times)
+        markets.record_ticks(desk, ticks)
+
+    # Each watched price of a dirty instrument asks for a decision at its own time, so the last one counts.
+    if desk.dirty:
+        bounds = [_unwatched_prices(desk.instrument_list[index]) for index in ticks.indexes]
+        low, high = map(ticks.for_each_tick, zip(*bounds, strict=True))
+        watched_rows = ticks.rows[(ticks.prices < low) | (ticks.prices > high)]
+        if len(watched_rows) > 0:
+            agenda.decide_at(desk, max(desk.now, ticks.frame.observed_at.item(watched_rows.max())))
 
 
 # Bars

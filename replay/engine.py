@@ -19,7 +19,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import awaits_exit_before_reentry
 from quorum.agents.risk.decisions import awaits_exits
-from quorum.agents.skipping import RegularBars, are_regular_bars, end_of_bulk, skip_bars, skip_ticks
+from quorum.agents.skipping import RegularBars, SearchPace, are_regular_bars, end_of_bulk, skip_bars, skip_ticks
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import on_market_data, step, stop_error
 from quorum.archive.reader.event_reader import RANKS
@@ -55,8 +55,6 @@ from quorum.strategies.host.stretches import (
 
 ROWS_AT_ONCE = 1_024
 """Number of rows that become Python objects together. So many still fit into the processor's cache."""
-FEWEST_SKIPPED = 16
-"""Number of ticks from which it is cheaper to skip them together than to take each."""
 FEWEST_PREPARED = 24
 """Number of bars from which it is cheaper to prepare them as `RegularBars` than to take each as a row."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}
@@ -135,6 +133,7 @@ class Engine:
         """Time up to which a paced replay may run before it pauses."""
         self._ends_at = NEVER
         """Time at which the data ended; NEVER until then."""
+        self._pace = SearchPace(len(desk.instrument_list))
         self._market_rank = MARKET_RANK
         """Rank of the rows being replayed. A replay of a live session follows its journal's order."""
 
@@ -242,35 +241,29 @@ class Engine:
         if type(self.strategy) is CodeHost and are_regular_bars(self.desk, frame.cut(lo, hi)):
             bars = RegularBars(self.desk, frame, lo, hi)
 
-        rows_between_skips = 1
+        self._pace.rows_to_step = 1
         while lo < hi and not self.stop:
-            if bars:
-                reached = self._take_bars(frame, bars, lo, hi)
-            else:
-                # A search for quiet ticks takes time, so the less it finds, the less often it is tried.
-                reached = self._skip_ticks(frame, lo)
-                has_paid_off = reached - lo >= FEWEST_SKIPPED
-                rows_between_skips = 2 if has_paid_off else min(2 * rows_between_skips, ROWS_AT_ONCE)
-
-            lo = max(reached, min(reached + rows_between_skips, hi))
+            reached = self._take_bars(frame, bars, lo, hi) if bars else self._skip_ticks(frame, lo)
+            lo = max(reached, min(reached + self._pace.rows_to_step, hi))
             self._run_rows(frame, reached, lo)
         return lo
 
     def _skip_ticks(self, frame: Frame, lo: int) -> int:
         """Pass over the ticks that concern neither the desk nor the venue, and return the next row."""
-        if self._closed or self._rows_ahead:
-            return lo
-        hi = end_of_bulk(self.desk, frame, lo, self._due)
-        if hi < lo + FEWEST_SKIPPED:
-            return lo
+        desk = self.desk
+        pace = self._pace
+        hi = lo
+        if not (self._closed or self._rows_ahead):
+            hi = end_of_bulk(desk, frame, lo, min(self._due, desk.decision_due_at), pace.rows_to_search)
 
         # First the exchange and then the desk end the span at the first tick that they need to see.
-        hi = self.exchange.next_touch(frame, lo, hi)
-        if hi > lo:
-            hi = skip_ticks(self.desk, frame, lo, hi)
-            self.exchange.absorb(frame, lo, hi)
-            self.rows += hi - lo
-        return hi
+        reached = self.exchange.next_touch(frame, lo, hi) if hi - lo >= pace.fewest_skipped else lo
+        if reached > lo:
+            reached = skip_ticks(desk, frame, lo, reached, first_seq=desk.seq + 1)
+            self.exchange.absorb(frame, lo, reached)
+            self.rows += reached - lo
+        pace.adapt(skipped=reached - lo, searched=hi - lo)
+        return reached
 
     def _take_bars(self, frame: Frame, bars: RegularBars, lo: int, hi: int) -> int:
         """Take the bars that do not concern the venue, with the events between them, and return the next row."""

@@ -63,16 +63,29 @@ def apply_ticks(desk: Desk, equity_changes: Floats, observed_at: Ints) -> int:
     # also applied to the highest equity before each tick. A limit that is off is None.
     max_loss_pct = min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0)
     floors = np.maximum((1.0 - max_loss_pct / 100.0) * np.maximum.accumulate(equity), state.equity_trip_threshold)
-    may_trip = (equity < floors)[1:]
-    count = int(may_trip.argmax()) if may_trip.any() else len(equity_changes)
+    needs_step = (equity < floors)[1:]
 
     # Only the equity at the end of a moment can be a peak. That is the equity before a tick with a later time.
-    begins_moment = observed_at[:count] > np.concatenate(([desk.now], observed_at))[:count]
+    begins_moment = observed_at > np.concatenate(([desk.now], observed_at[:-1]))
+    if desk.has_late_bars:  # whether a new peak counts then depends on the bars that are missing at its time
+        needs_step |= begins_moment & (equity[:-1] > _lowest_peak(desk))
+    count = int(needs_step.argmax()) if needs_step.any() else len(equity_changes)
+
+    begins_moment = begins_moment[:count]
     if begins_moment.any():
         state.equity = float(equity[:count][begins_moment].max())  # only for `_update_peaks`, which reads it there
         _update_peaks(desk, desk.now)
     state.equity = equity.item(count)
     return count
+
+
+def _lowest_peak(desk: Desk) -> float:
+    """Return the equity above which there is a new high, of all time or of the rolling window's present time slot."""
+    state = desk.breakers
+    if not desk.book.breakers.max_rolling_loss_pct:
+        return state.peak_equity
+    slot, slot_high = state.recent_peaks[-1] if state.recent_peaks else (0, -inf)
+    return min(state.peak_equity, slot_high) if slot == desk.now // SLOT_NS else -inf
 
 
 def value_at_fill_price(instrument: InstrumentState, fill: OrderFilled) -> None:

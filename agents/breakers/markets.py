@@ -3,6 +3,8 @@
 A flash move is one from a close to the next. A fast move is any fall or rise within a rolling window.
 """
 
+from math import inf
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -13,9 +15,9 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.agents.state.orders import Order
-from quorum.market.frame import BAR, QUOTE, Floats, Ints, Row
+from quorum.market.frame import BAR, QUOTE, Row
+from quorum.market.tick_block import TickBlock
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.events.execution import OrderFilled
 
@@ -118,30 +120,51 @@ def _record_move(instrument: InstrumentState, row: Row, slot_ns: int) -> float:
     return max(fall, rise, rebound)
 
 
-def may_be_fast(instrument: InstrumentState, prices: Floats, max_move_pct: float) -> NDArray[np.bool_]:
-    """Return for each of an instrument's next prices whether it may end a fall or rise of more than `max_move_pct`.
+def may_be_fast(desk: Desk, ticks: TickBlock, max_move_pct: float) -> NDArray[np.bool_]:
+    """Return for each of the next ticks whether it may end a fall or rise of more than `max_move_pct`.
 
     No price leaves the rolling window here, so a move may be overstated, but is never missed.
     """
-    tops = np.maximum.accumulate(prices)
-    bottoms = np.minimum.accumulate(prices)
-    if instrument.recent_highs:
-        tops = np.maximum(tops, instrument.recent_highs[0][VALUE])  # a window's first value is its highest
-        bottoms = np.minimum(bottoms, -instrument.negated_lows[0][VALUE])
-
     threshold = 0.999 * max_move_pct / 100  # with a margin for rounding
-    return (tops - prices >= threshold * tops) | (prices - bottoms >= threshold * bottoms)
+    is_fast = np.zeros(len(ticks.rows), np.bool_)
+    for group, (index, high, low) in enumerate(zip(ticks.indexes, ticks.highs(), ticks.lows(), strict=True)):
+        instrument = desk.instrument_list[index]
+        recent_high = -inf
+        recent_low = inf
+        if instrument.recent_highs:
+            recent_high = instrument.recent_highs[0][VALUE]  # a window's first value is its highest
+            recent_low = -instrument.negated_lows[0][VALUE]
+
+        # Usually all prices together span too little, and their order does not matter.
+        bottom = min(low, recent_low)
+        if max(high, recent_high) - bottom < threshold * bottom:
+            continue
+
+        span = slice(ticks.starts.item(group), ticks.ends.item(group))
+        prices = ticks.prices[span]
+        tops = np.maximum(np.maximum.accumulate(prices), recent_high)
+        bottoms = np.minimum(np.minimum.accumulate(prices), recent_low)
+        is_fast[span] = (tops - prices >= threshold * tops) | (prices - bottoms >= threshold * bottoms)
+    return is_fast
 
 
-def record_ticks(book: Book, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
+def record_ticks(desk: Desk, ticks: TickBlock) -> None:
     """Add many ticks to the rolling highs and lows of the fast-move breaker. None of them may be a fast move."""
-    # A window keeps only the extreme of each time slot, so the ticks are grouped by slot.
-    slots = times // _slot_ns(book.breakers)
-    group_starts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
+    # A tick cannot have occurred after it was observed, whatever its source's clock says.
+    frame = ticks.frame
+    slots = np.minimum(frame.occurred_at[ticks.rows], frame.observed_at[ticks.rows]) // _slot_ns(desk.book.breakers)
 
-    for window, values in (instrument.recent_highs, prices), (instrument.negated_lows, -prices):
-        extremes = np.maximum.reduceat(values, group_starts)
-        for slot, extreme in zip(slots[group_starts].tolist(), extremes.tolist(), strict=True):
+    # A window keeps only the extreme of each time slot, so an instrument's ticks are grouped by slot.
+    begins_slot = np.append(True, slots[1:] != slots[:-1])
+    begins_slot[ticks.starts] = True
+    starts = begins_slot.nonzero()[0]
+    indexes = frame.instrument[ticks.rows[starts]].tolist()
+    highs = np.maximum.reduceat(ticks.prices, starts).tolist()
+    lows = np.minimum.reduceat(ticks.prices, starts).tolist()
+
+    for index, slot, high, low in zip(indexes, slots[starts].tolist(), highs, lows, strict=True):
+        instrument = desk.instrument_list[index]
+        for window, extreme in (instrument.recent_highs, high), (instrument.negated_lows, -low):
             slide_and_get_max(window, slot)  # only the slide matters here: it drops the slots that are too old
             add_to_window(window, slot, extreme)
 

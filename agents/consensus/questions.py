@@ -151,19 +151,26 @@ def _next_check_at(desk: Desk, schedule: QuestionSchedule) -> int:
 
 def wake_question_waiting_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     """Request a clock event if a scheduled question waits for this instrument's feed, which has just sent a price."""
+    if would_price_wake_question(desk, instrument):
+        can_ask_at = _can_ask_at(desk)
+        desk.voting.questions.due = can_ask_at
+        agenda.decide_by(desk, can_ask_at)
+
+
+def would_price_wake_question(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether an instrument's next price would bring forward the timer of a question that waits for it."""
     questions = desk.voting.questions
     schedule = questions.schedules.get(instrument.spec.calendar)
     if not (schedule and instrument.name in schedule.awaiting_price):
-        return
+        return False
 
-    # Nothing is asked while the book catches up after an outage.
-    can_ask_at = max(desk.now, desk.breakers.catching_up_until)
+    # The timer stays if it fires soon anyway to poll for a late bar. Its clock event ends the wait.
+    return questions.due > _can_ask_at(desk) + BAR_POLL_NS
 
-    # The timer is brought forward, unless it fires soon anyway to poll for a late bar. Its clock event ends the wait.
-    timer_at = questions.due
-    if timer_at > can_ask_at + BAR_POLL_NS:
-        questions.due = can_ask_at
-        agenda.decide_by(desk, can_ask_at)
+
+def _can_ask_at(desk: Desk) -> int:
+    """Return the earliest time for a question. Nothing is asked while the book catches up after an outage."""
+    return max(desk.now, desk.breakers.catching_up_until)
 
 
 def _advance_schedule(desk: Desk, schedule: QuestionSchedule, instrument_names: list[str]) -> list[InstrumentState]:

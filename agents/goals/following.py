@@ -5,6 +5,7 @@ quotes between them, and these count only with `exits.follow: ticks`.
 """
 
 from decimal import Decimal
+from math import inf
 
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
@@ -61,6 +62,16 @@ def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> Non
     bar_trading_ns = instrument.clock.age(ended_at - int(length_ns), ended_at)
     if bar_trading_ns > 0 and 10 * position_age_ns >= 9 * bar_trading_ns:
         trade.best_price = _better_price(trade.side, trade.best_price, high if trade.side > 0 else low)
+
+
+def prices_within_best(settings: ExitSettings, instrument: InstrumentState, trade: Trade) -> tuple[float, float]:
+    """Return the lowest and highest price of a tick that leaves `trade.best_price` as it is. There may be none."""
+    if not follows_ticks(settings):
+        is_up_to_date = best_price_since_trailing(settings, instrument, trade) == trade.best_price
+        return (-inf, inf) if is_up_to_date else (inf, -inf)
+    if trade.best_price is None:
+        return inf, -inf
+    return (-inf, trade.best_price) if trade.side > 0 else (trade.best_price, inf)
 
 
 def _better_price(side: int, one: float | None, other: float | None) -> float | None:

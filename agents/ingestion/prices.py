@@ -1,6 +1,6 @@
 """Applies bars, trades and quotes to an instrument's last price, bars and built-in indicators, all in floats.
 
-`on_market_data` handles any one event. The `record_` functions are a backtest's shortcuts, and leave the same state.
+`on_market_data` handles any one event. The `record_` functions are shortcuts for many, and leave the same state.
 """
 
 from collections.abc import Sequence
@@ -21,9 +21,11 @@ from quorum.agents.ingestion.indicators import update_indicators
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
+from quorum.agents.state.snapshot import NEVER
 from quorum.market.bar_block import BarBlock
 from quorum.market.bars import Candle
-from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
+from quorum.market.frame import BAR, QUOTE, TRADE, Row
+from quorum.market.tick_block import TickBlock
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.define import Bar
@@ -179,36 +181,86 @@ def record_bars(desk: Desk, block: BarBlock) -> None:
         record_regular_bar(desk, market, last_row, last_bar, last_bar.start, closed_at)
 
 
-def record_ticks(market: MarketState, frame: Frame, row_indexes: Ints, prices: Floats) -> None:
-    """Update an instrument's last price, last quote and forming bar with many ticks, none of which closes a bar.
+def times_within_bar(instrument: InstrumentState, bar_s: int) -> tuple[int, int, int]:
+    """Return when an instrument's next ticks must have occurred, in any order, so that none is late or closes a bar.
 
-    This is a backtest's shortcut for calling `on_market_data` with every tick. `row_indexes` says where the ticks are
-    in `frame`, and `prices` has the trades' prices and the quotes' mid prices.
+    That is from the first time on, and before the second for a trade or the third for a quote. All are in ns.
     """
-    market.price_before = prices.item(-2) if len(row_indexes) > 1 else market.price
-    market.price = prices.item(-1)
-    market.row = frame.row(row_indexes.item(-1))
-    _, _, _, occurred_at, observed_at, _, _ = market.row
-    market.priced_at = occurred_at
-    market.seen_at = observed_at
-    market.bar_delay = 0  # this says how late the bar with the last price arrived, and a tick is no bar
+    market = instrument.market
+    if market.source == FROM_BARS:
+        # If the feed of bars stays silent for two bars, a trade takes over from it. A quote never does.
+        return market.closed_at, (market.closed_until + 2 * bar_s) * NS_PER_S, NEVER
+    forming_bar = market.forming
+    if market.source not in (FROM_QUOTES, FROM_TRADES) or forming_bar is None:
+        return 0, 0, 0
 
-    is_quote = frame.kind[row_indexes] == QUOTE
-    if is_quote.any():
-        market.quote = frame.row(row_indexes[is_quote].item(-1))
+    since = forming_bar.start * NS_PER_S
+    until = forming_bar.end * NS_PER_S
+    if calendar := instrument.calendar:
+        # A daily bar is dated in UTC and has only the ticks of its sessions. So the present session sets the times.
+        if bar_s >= DAY_S:
+            since = market.priced_at
+            until = min(until, calendar.closes_at(since), calendar.next_close(since))
+        if until <= since or period_of(calendar, until // NS_PER_S - 1, 1, bar_s)[0] != forming_bar.start:
+            return 0, 0, 0
+
+    # Bars that are built from quotes switch to trades with the first trade. Quotes then no longer build any.
+    since = max(since, market.closed_at)
+    return (since, until, NEVER) if market.source == FROM_TRADES else (since, 0, until)
+
+
+def record_ticks(desk: Desk, ticks: TickBlock) -> None:
+    """Update the last prices, last quotes and forming bars with many ticks, all of them at `times_within_bar`.
+
+    This is a shortcut for calling `on_market_data` with every tick.
+    """
+    instruments = desk.instrument_list
+    markets = [instruments[index].market for index in ticks.indexes]
+    last = ticks.ends - 1
+    has_several = (last > ticks.starts).tolist()
+    last_ticks = zip(
+        ticks.rows[last].tolist(), ticks.prices[last].tolist(), ticks.prices[last - 1].tolist(), strict=True
+    )
+    for market, has_earlier_tick, (row, price, price_before) in zip(markets, has_several, last_ticks, strict=True):
+        market.price_before = price_before if has_earlier_tick else market.price
+        market.price = price
+        market.row = ticks.frame.row(row)
+        _, _, _, market.priced_at, market.seen_at, _, _ = market.row
+        market.bar_delay = 0  # this says how late the bar with the last price arrived, and a tick is no bar
 
     # Quotes build a bar only while there are no trades.
-    are_bars_built_from_trades = market.source == FROM_TRADES
-    bar_prices = prices[~is_quote] if are_bars_built_from_trades else prices
-    forming_bar = market.forming
-    if forming_bar and len(bar_prices) > 0:
-        forming_bar.high = max(forming_bar.high, float(bar_prices.max()))
-        forming_bar.low = min(forming_bar.low, float(bar_prices.min()))
-        forming_bar.close = bar_prices.item(-1)
+    if ticks.is_quote.any():
+        _record_last_quotes(desk, ticks.where(ticks.is_quote))
+        is_built_from_quotes = ticks.for_each_tick([market.source == FROM_QUOTES for market in markets])
+        ticks = ticks.where(ticks.is_quote == is_built_from_quotes)
+    if len(ticks.rows) > 0:
+        _extend_forming_bars(desk, ticks)
 
-        # `cumsum` adds in order, so it rounds exactly as adding tick by tick does. `sum` would not.
-        trade_volumes = frame.values[row_indexes[~is_quote], _TRADE_SIZE_COLUMN]
-        forming_bar.volume = np.concatenate(([forming_bar.volume], trade_volumes)).cumsum().item(-1)
+
+def _record_last_quotes(desk: Desk, quotes: TickBlock) -> None:
+    """Store each instrument's last quote. Its last market event must be up to date."""
+    for index, row in zip(quotes.indexes, quotes.rows[quotes.ends - 1].tolist(), strict=True):
+        market = desk.instrument_list[index].market
+        is_last_event = market.row and market.row[0] == QUOTE
+        market.quote = market.row if is_last_event else quotes.frame.row(row)
+
+
+def _extend_forming_bars(desk: Desk, ticks: TickBlock) -> None:
+    """Add ticks to their instruments' forming bars. An instrument whose feed sends bars has none."""
+    bars = [desk.instrument_list[index].market.forming for index in ticks.indexes]
+
+    # `add.at` adds in order, so it rounds exactly as adding tick by tick does. `sum` would not.
+    volumes = np.array([bar.volume if bar else 0.0 for bar in bars], np.float64)
+    sizes = np.where(ticks.is_quote, 0.0, ticks.column(_TRADE_SIZE_COLUMN))
+    np.add.at(volumes, ticks.for_each_tick(range(len(bars))), sizes)
+
+    closes = ticks.prices[ticks.ends - 1].tolist()
+    for bar, high, low, close, volume in zip(bars, ticks.highs(), ticks.lows(), closes, volumes.tolist(), strict=True):
+        if bar:
+            bar.high = max(bar.high, high)
+            bar.low = min(bar.low, low)
+            bar.close = close
+            bar.volume = volume
 
 
 def _update_roll_spreads(desk: Desk, instrument: InstrumentState) -> None:

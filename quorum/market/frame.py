@@ -4,10 +4,10 @@ A live frame contains one event, a replayed one tens of thousands. Where frames 
 this for every agent.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
-from typing import Literal, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, override
 
 import numpy as np
 import numpy.typing as npt
@@ -35,6 +35,12 @@ MAX_NUMBER = 2**63 - 1
 MAX_NUMBER_DIGITS = 19
 _SIDES: tuple[Literal["unknown", "buy", "sell"], ...] = ("unknown", "buy", "sell")
 _SIGNS = {"unknown": 0.0, "buy": 1.0, "sell": -1.0}
+_KINDS: dict[type[Event], int] = {BarClosed: BAR, TradeTicked: TRADE, QuoteTicked: QUOTE}
+_VALUES_OF: dict[type[Event], Callable[[Any], tuple[float, ...]]] = {
+    BarClosed: lambda bar: (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.interval_ns),
+    TradeTicked: lambda trade: (trade.price, trade.size, _SIGNS[trade.side], 0.0, 0.0, 0.0),
+    QuoteTicked: lambda quote: (quote.bid, quote.ask, quote.bid_size, quote.ask_size, 0.0, 0.0),
+}
 
 
 def kind_name(kind: int, interval_ns: int) -> str:
@@ -233,59 +239,76 @@ class Frame:
     @classmethod
     def of_events(cls, events: Sequence[Event], instruments: tuple[str, ...]) -> Frame:
         """Return a frame of market events, which must be in journal order and have keys among `instruments`."""
+        return EventFrame(events, instruments).cut(0, len(events))
+
+
+class EventFrame(Frame):
+    """A frame that keeps its market events, and reads their ids, numbers and depth only if a caller needs them.
+
+    Those cost more than all other columns together, and the bulk path needs them only for a few rows.
+    """
+
+    def __init__(self, events: Sequence[Event], instruments: tuple[str, ...]) -> None:
+        """Take market events in journal order, with keys among `instruments`. The sequence must not change later."""
         index = index_of(instruments)
-        # Two flat lists, since numpy is slow to read a list of rows, and a live frame has only a few.
-        ints: list[int] = []
-        floats: list[float] = []
-        ids: list[str] = []
-        depth: Depths | None = None
-        for event in events:
-            if type(event) is QuoteTicked and event.depth:
-                depth = np.full(len(events), b"", object) if depth is None else depth
-                depth[len(ids)] = np.array(event.depth, np.float64).tobytes()
-            kind, values = _row(event)
-            number, is_derived = _number(event, kind, values)
-            ints += kind, index[event.key], number, event.occurred_at, event.observed_at
-            floats += values
-            ids.append("" if is_derived else event.id)
-        columns = np.array(ints, np.int64).reshape(-1, 5).T.copy()
-        table = np.array(floats, np.float64).reshape(-1, WIDTH)
-        return cls(
-            instruments,
-            columns[0],
-            columns[1],
-            columns[2],
-            columns[3],
-            columns[4],
-            table,
-            tuple(ids) if any(ids) else (),
-            depth=depth,
-        )
+        self._events = events
+        self.instruments = instruments
+        self.series = {}
+        self.kind = np.array([_KINDS[type(event)] for event in events], np.int64)
+        self.instrument = np.array([index[event.key] for event in events], np.int64)
+        self.occurred_at = np.array([event.occurred_at for event in events], np.int64)
+        self.observed_at = np.array([event.observed_at for event in events], np.int64)
+        values = chain.from_iterable([_VALUES_OF[type(event)](event) for event in events])
+        self.values = np.fromiter(values, np.float64, WIDTH * len(events)).reshape(-1, WIDTH)
+
+    def __getattr__(self, name: str) -> object:
+        """Fill in the remaining columns when the first of them is read. Python calls this only for an unset one."""
+        if name not in {"columns", "depth", "ids", "number"}:
+            raise AttributeError(name)
+        events = self._events
+        numbers_and_ids = [_number_and_id(event) for event in events]
+        ids = tuple([id for _, id in numbers_and_ids])
+        self.ids = ids if any(ids) else ()
+        self.number = np.array([number for number, _ in numbers_and_ids], np.int64)
+        self.columns = Columns(self.kind, self.instrument, self.number, self.occurred_at, self.observed_at, self.values)
+        self.depth = _depths_of(events)
+        return getattr(self, name)
+
+    @override
+    def row(self, i: int) -> Row:
+        event = self._events[i]
+        number, id = _number_and_id(event)
+        kind = _KINDS[type(event)]
+        return kind, self.instrument.item(i), number, event.occurred_at, event.observed_at, self.values[i].tolist(), id
+
+    @override
+    def id(self, row: int) -> str:
+        return self._events[row].id
 
 
 def row_of(event: Event, instrument: int) -> Row:
     """Return a market event as a row, given the index of its instrument."""
-    kind, values = _row(event)
-    number, is_derived = _number(event, kind, values)
-    id = "" if is_derived else event.id
-    return kind, instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id
+    values = _VALUES_OF[type(event)](event)
+    number, id = _number_and_id(event)
+    return _KINDS[type(event)], instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id
 
 
-def _row(event: Event) -> tuple[int, tuple[float, ...]]:
-    """Return the kind and the values of a market event's row."""
-    if type(event) is BarClosed:
-        return BAR, (event.open, event.high, event.low, event.close, event.volume, float(event.interval_ns))
-    if type(event) is TradeTicked:
-        return TRADE, (event.price, event.size, _SIGNS[event.side], 0.0, 0.0, 0.0)
-    quote = cast("QuoteTicked", event)
-    return QUOTE, (quote.bid, quote.ask, quote.bid_size, quote.ask_size, 0.0, 0.0)
+def _depths_of(events: Sequence[Event]) -> Depths | None:
+    """Return the order-book depth of each market event, or None if no event has any."""
+    depths: Depths | None = None
+    for row, event in enumerate(events):
+        if type(event) is QuoteTicked and event.depth:
+            depths = np.full(len(events), b"", object) if depths is None else depths
+            depths[row] = np.array(event.depth, np.float64).tobytes()
+    return depths
 
 
-def _number(event: Event, kind: int, values: tuple[float, ...]) -> tuple[int, bool]:
-    """Return the source's number of an event, and whether the event's id is derived from it."""
+def _number_and_id(event: Event) -> tuple[int, str]:
+    """Return the source's number of a market event, and its id, which is empty if it is derived from that number."""
+    interval_ns = event.interval_ns if type(event) is BarClosed else 0
     source, _, tail = event.id.rpartition("/")
-    if tail.isascii() and tail.isdecimal() and len(tail) <= MAX_NUMBER_DIGITS and (tail[0] != "0" or tail == "0"):
-        number = int(tail)
-        if number <= MAX_NUMBER and source == f"{event.key}/{kind_name(kind, int(values[5]))}":
-            return number, True
-    return (event.occurred_at - int(values[5]) if kind == BAR else event.occurred_at), False
+    if source == f"{event.key}/{kind_name(_KINDS[type(event)], interval_ns)}":
+        is_number = tail.isascii() and tail.isdecimal() and len(tail) <= MAX_NUMBER_DIGITS
+        if is_number and (tail[0] != "0" or tail == "0") and int(tail) <= MAX_NUMBER:
+            return int(tail), ""
+    return event.occurred_at - interval_ns, event.id

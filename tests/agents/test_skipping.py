@@ -58,14 +58,14 @@ def test_skipping_equals_taking_each_tick(
     frame = ticks(seed, tuple(each.id for each in book.instruments))
     counts = []
 
-    def counted(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
-        counts.append(skip_ticks(desk, frame, lo, hi) - lo)
+    def counted(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> int:
+        counts.append(skip_ticks(desk, frame, lo, hi, first_seq) - lo)
         return lo + counts[-1]
 
     monkeypatch.setattr(engine, "skip_ticks", counted)
     monkeypatch.setattr(engine, "ROWS_AT_ONCE", 64)  # keep trying to skip, also while stops move often
     skipping = replayed(book, by_volume, frame)
-    monkeypatch.setattr(engine, "FEWEST_SKIPPED", TICKS + 1)
+    monkeypatch.setattr("quorum.agents.skipping.FEWEST_SKIPPED", TICKS + 1)
     plain = replayed(book, by_volume, frame)
 
     assert skipping.events == plain.events

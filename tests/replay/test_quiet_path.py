@@ -63,7 +63,7 @@ def test_a_hostile_market_gives_the_same_log_without_the_quiet_path(seed: int, m
     scenario = backtest_scenario(seed)
     quiet = logged(scenario, Candidates(scenario))
     monkeypatch.setattr("quorum.replay.engine.are_regular_bars", lambda *_: False)
-    monkeypatch.setattr("quorum.replay.engine.FEWEST_SKIPPED", len(scenario.frame) + 1)
+    monkeypatch.setattr("quorum.agents.skipping.FEWEST_SKIPPED", len(scenario.frame) + 1)
     assert [*map(encode, logged(scenario, Candidates(scenario)))] == [*map(encode, quiet)]
 
 

@@ -24,6 +24,10 @@ class RawRecord(msgspec.Struct, gc=False):
     value: bytes | None
     event: Event | None = None
     """The value, once it has been decoded and found valid. Sequencers that share the record validate it only once."""
+    parsed_price: Event | None = None
+    """The value, parsed but not validated, if its reader has found it to be a tick or a bar on the proper topic."""
+    oldest_overtaken_at: int = 0
+    """For a command or a fill that has overtaken a backlog: the time of the oldest input that was left behind."""
 
     @property
     def location(self) -> str:

@@ -124,7 +124,7 @@ def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatc
     read: set[tuple[str, int, bytes | None]] = set()
 
     def has_caught_up() -> bool:
-        read.update((record.topic, record.partition, record.value) for record, _ in reader.poll(0.1))
+        read.update((record.topic, record.partition, record.value) for record in reader.poll(0.1))
         return len(read) > 1 and not reader.is_behind
 
     topics = [topic for topic in TOPICS if topic.name in (PAPER_FILLS, CONTROL)]

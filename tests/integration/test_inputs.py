@@ -24,7 +24,7 @@ def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
     values = list[bytes | None]()
 
     def has_read(reader: InputPartitions, value: bytes) -> bool:
-        values.extend(record.value for record, _ in reader.poll(0.1))
+        values.extend(record.value for record in reader.poll(0.1))
         return value in values
 
     forge(kafka, PAPER_FILLS, 0, b"1", b"2", b"3")

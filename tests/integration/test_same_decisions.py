@@ -162,13 +162,13 @@ class Roles:
         self._sequence = stack.enter_context(closing(self._sequencer.turns())).__next__
         self._execute = stack.enter_context(closing(self._executor.turns())).__next__
         self._taken = 0
-        process = self._sequencer._journal_or_refuse
+        process = self._sequencer._journal_or_refuse_all
 
-        def counting(*given: Any) -> None:
-            self._taken += 1
-            process(*given)
+        def counting(records: Any, *given: Any) -> None:
+            self._taken += len(records)
+            process(records, *given)
 
-        self._sequencer._journal_or_refuse = counting  # type: ignore[method-assign,assignment]
+        self._sequencer._journal_or_refuse_all = counting  # type: ignore[method-assign,assignment]
 
     def play(self, at: int, event: Event | None) -> None:
         """Move the clock, send the input, and take turns until nothing more follows."""

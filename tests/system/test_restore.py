@@ -411,7 +411,7 @@ def test_an_audit_names_a_command_that_the_sequencer_has_skipped(tmp_path: Path)
         with stage.deciding():
             stage.trade(3)
             with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(Sequencer, "_journal_or_refuse", lambda *_: None)
+                patch.setattr(Sequencer, "_journal_or_refuse_all", lambda *_: None)
                 stage.command(BookResumed, operator="test")
                 stage.trade(1)
             stage.trade(3)

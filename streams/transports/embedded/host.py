@@ -37,7 +37,7 @@ from quorum.streams.transports.raw_records import RawRecord, local_record, read_
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
-from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, alert_about
+from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, OrdinaryTicks, alert_about
 from quorum.streams.workers.sequencer.numbering import JournalNumbering, crash_alert
 from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.strategy.attached import AttachedStrategies
@@ -460,13 +460,17 @@ class EmbeddedRunner(WorkerService):
         metrics.set_valuation_gauges(progress)
         return [(PROGRESS, progress)]
 
-    def _sequence(self, inputs: Iterable[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:
+    def _sequence(self, inputs: Sequence[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:
         """Validate and number raw inputs. Return the book's new journal records, and dead letters for the refused."""
         records: list[Event] = []
         dead_letters: list[RecordRefused] = []
         # While the journal's time is ahead of the clock, the clock cannot show that an input is from the future.
         latest_valid_time = NEVER if self._clock.is_ahead else self._latest_valid_time()
-        for raw_input in inputs:
+        for raw_input in self._intake.accept_ordinary_ticks(inputs, now):
+            if isinstance(raw_input, OrdinaryTicks):  # the intake knows the instruments of this book only
+                self._numbering.append_ticks(raw_input.by_book[self._book_name], self._book_name, now, records)
+                continue
+
             accepted = self._intake.accept(raw_input, now, latest_valid_time)
             if isinstance(accepted, RecordRefused):
                 dead_letters.append(accepted)
@@ -478,7 +482,7 @@ class EmbeddedRunner(WorkerService):
 
             event, reading_books = accepted
             if self._book_name in reading_books:
-                self._numbering.append(event, self._book_name, now, records)
+                self._numbering.append(event, self._book_name, now, records, raw_input.oldest_overtaken_at)
             elif reading_books:
                 dead_letters.append(refusal(raw_input, event.id, f"only the book {self._book_name} runs here", now))
             else:

@@ -3,21 +3,23 @@
 Records that are on the inputs when reading begins, when one arrives late, or when `extend_backlog` is called, form a
 backlog. Kafka returns partitions in any order, so their records are buffered and merged by `observed_at`. The backlog
 comes out in order as far as each partition is in order itself. A partition that runs ahead is paused, which bounds
-memory. One that cannot be read does not hold up the others.
+memory. One that cannot be read does not hold up the others. Commands and fills may overtake a backlog; see
+`overtaking.py`.
 """
 
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
-from operator import itemgetter
+from operator import attrgetter
 from typing import Any, Literal
 
 import msgspec
 from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, TopicPartition
 
-from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.codec import parse
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
@@ -25,7 +27,13 @@ from quorum.streams.transports.kafka.reading import Reader, no_records_message
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.sequencer.intake import PUBLIC, InputHead, head_of
+from quorum.streams.workers.sequencer.intake import PRICE_TYPES_BY_TOPIC, PUBLIC, head_of
+from quorum.streams.workers.sequencer.overtaking import (
+    LONG_BACKLOG_RECORDS,
+    MAX_URGENT_WAIT_S,
+    URGENT_TOPICS,
+    UrgentReader,
+)
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""
@@ -42,7 +50,7 @@ CHECK_EVERY_S = 5.0
 _UNKNOWN_END = -1
 """What the Kafka client reports as the end of a partition that it does not know."""
 log = getLogger("quorum.inputs")
-_merge_time_of = itemgetter(0)
+_merge_time_of = attrgetter("merge_time")
 Offsets = tuple[int, ...]
 """An offset for each input partition, in the order of `InputPartitions.partitions`."""
 
@@ -59,6 +67,8 @@ class _Source(msgspec.Struct):
     """The offset at which the backlog ends."""
     next_offset_to_hand_out: int
     """The next offset to hand out to the caller. The records from here to `fetch_offset` are in the buffer."""
+    price_types: tuple[type[Event], ...]
+    """The types of ticks or bars that belong on its topic, if any."""
     merge_time: int = 0
     """The time of the newest record so far. It never goes back, so the partition keeps its order in a merge."""
     after_last_record: int = 0
@@ -67,6 +77,15 @@ class _Source(msgspec.Struct):
     is_paused: bool = False
     blocked_offset: int = -1
     """The offset at which it has stopped delivering. No backlog waits for it while `fetch_offset` is there."""
+
+
+class _Buffered(msgspec.Struct, gc=False):
+    """A record that has been fetched and not yet handed out."""
+
+    merge_time: int
+    record: RawRecord
+    size_bytes: int
+    source: _Source
 
 
 def _start_offset(
@@ -113,8 +132,8 @@ class InputPartitions:
         """By the topic's name on the cluster, and the partition's number."""
         self._awaited_sources: list[_Source] = []
         """The partitions whose backlog has not been fetched completely."""
-        self._buffer: list[tuple[int, RawRecord, InputHead, _Source]] = []
-        """The records that have been fetched and not returned, each after its merge time, and sorted by that."""
+        self._buffer: list[_Buffered] = []
+        """It is sorted by merge time."""
         self._was_fetch_full = False
         """Whether the last fetch returned as many records as it may, so that more are probably waiting."""
         self._topics_checked_s = time.monotonic()
@@ -140,16 +159,22 @@ class InputPartitions:
                 fetch_offset=offset,
                 backlog_end=end_offset,
                 next_offset_to_hand_out=offset,
+                price_types=PRICE_TYPES_BY_TOPIC.get(topic, ()),
             )
 
         settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
         start_offsets = dict(zip(self.partitions, self.next_offsets, strict=True))
         self._reader = Reader(kafka, start_offsets, group="sequencer-inputs", finds_ends=True, **settings)
         self._consumer = self._reader.client
+        self._urgent_sources = [source for source in self._sources.values() if source.topic in URGENT_TOPICS]
+        self._urgent_reader = UrgentReader(kafka)
+        self._urgent_waits_since_s: float | None = None
+        """Since when a command or a fill has been in the buffer, by the monotonic clock."""
         self._find_awaited_sources()
 
     def close(self) -> None:
         """Disconnect."""
+        self._urgent_reader.close()
         self._reader.close()
 
     @property
@@ -215,13 +240,22 @@ class InputPartitions:
         """Whether more records are known to be waiting."""
         return bool(self._awaited_sources or self._buffer or self._was_fetch_full)
 
-    def poll(self, wait_s: float) -> list[tuple[RawRecord, InputHead]]:
-        """Return the next input records in order of time. If there are none, wait up to `wait_s` for one."""
-        ready_count = self._ready_count()
-        if ready_count == 0:
+    def poll(self, wait_s: float, *, only_urgent: bool = False) -> list[RawRecord]:
+        """Return the next input records in order of time. If there are none, wait up to `wait_s` for one.
+
+        Commands and fills come ahead of older records if they would wait too long. With `only_urgent`, nothing else is
+        returned.
+        """
+        if only_urgent or self._ready_count() == 0:
             self._fetch(wait_s)
-            ready_count = self._ready_count()
-        records = self._pop_oldest(min(ready_count, MAX_RECORDS))
+        self._fetch_urgent_if_behind()
+
+        if self._start_or_check_urgent_wait(only_urgent=only_urgent):
+            records = self._pop_urgent()
+        elif only_urgent:
+            records = []
+        else:
+            records = self._pop_oldest(min(self._ready_count(), MAX_RECORDS))
 
         # Once a partition has nothing buffered, its offset also passes what was skipped, such as transaction markers.
         for source in self._sources.values():
@@ -237,19 +271,74 @@ class InputPartitions:
         complete_until = min(source.merge_time for source in self._awaited_sources)
         return bisect_right(self._buffer, complete_until, key=_merge_time_of)
 
-    def _pop_oldest(self, count: int) -> list[tuple[RawRecord, InputHead]]:
-        """Remove the oldest `count` records from the buffer, and return each with its decoded first fields."""
+    def _pop_oldest(self, count: int) -> list[RawRecord]:
+        """Remove the oldest `count` records from the buffer, and return them."""
         popped = self._buffer[:count]
         self._buffer = self._buffer[count:]
+        return self._hand_out(popped)
 
+    def _hand_out(self, popped: Sequence[_Buffered]) -> list[RawRecord]:
+        """Move each partition's offset past the items that were just removed from the buffer. Return their records."""
         if self._buffer:
-            for _, record, _, source in popped:
-                source.next_offset_to_hand_out = record.offset + 1
-                source.buffered_bytes -= size_of(record.value)
+            for item in popped:
+                item.source.next_offset_to_hand_out = item.record.offset + 1
+                item.source.buffered_bytes -= item.size_bytes
         else:  # the usual case needs no work for each record: `poll` moves the offsets of empty partitions
             for source in self._sources.values():
                 source.buffered_bytes = 0
-        return [(record, head) for _, record, head, _ in popped]
+        return [item.record for item in popped]
+
+    # Overtaking
+
+    def _fetch_urgent_if_behind(self) -> None:
+        """During a backlog, fetch the new commands and fills into the buffer, through their separate consumer."""
+        if not self.is_behind:
+            self._urgent_reader.on_caught_up()
+            return
+
+        fetch_offsets = {
+            (source.topic, source.topic_partition.partition): source.fetch_offset for source in self._urgent_sources
+        }
+        messages = self._urgent_reader.fetch(fetch_offsets) if fetch_offsets else []
+        if messages:
+            offset_sum_before_fetch = sum(source.fetch_offset for source in self._awaited_sources)
+            self._add_to_buffer(messages)
+            self._buffer.sort(key=_merge_time_of)
+            self._update_awaited_sources(offset_sum_before_fetch)
+
+    def _start_or_check_urgent_wait(self, *, only_urgent: bool) -> bool:
+        """Return whether the buffered commands and fills must overtake now. Their wait is timed from the first call."""
+        if not any(source.buffered_bytes for source in self._urgent_sources):
+            self._urgent_waits_since_s = None
+            return False
+        if self._urgent_waits_since_s is None:
+            self._urgent_waits_since_s = time.monotonic()
+        if time.monotonic() - self._urgent_waits_since_s >= MAX_URGENT_WAIT_S:
+            return True
+
+        # Before their time is up, they go only together, so that a kill comes after the fills that preceded it.
+        if any(source.topic in URGENT_TOPICS for source in self._awaited_sources):
+            return False
+        sources = self._sources.values()
+        waiting_count = sum(max(source.backlog_end - source.next_offset_to_hand_out, 0) for source in sources)
+        return only_urgent or waiting_count >= LONG_BACKLOG_RECORDS
+
+    def _pop_urgent(self) -> list[RawRecord]:
+        """Remove the commands and fills from the buffer, and return them in order of time."""
+        popped = [item for item in self._buffer if item.source.topic in URGENT_TOPICS]
+        self._buffer = [item for item in self._buffer if item.source.topic not in URGENT_TOPICS]
+        self._urgent_waits_since_s = None
+        records = self._hand_out(popped)
+
+        # A partition that has delivered nothing yet has the merge time 0, and counts as very old.
+        waiting_times = [source.merge_time for source in self._awaited_sources if source.topic not in URGENT_TOPICS]
+        waiting_times += map(_merge_time_of, self._buffer[:1])
+        if waiting_times:
+            for record in records:
+                record.oldest_overtaken_at = max(min(waiting_times), 1)
+        return records
+
+    # Fetching
 
     def _fetch(self, wait_s: float) -> None:
         """Fetch more records into the buffer, sort it by time, and update which partitions the backlog waits for."""
@@ -307,7 +396,7 @@ class InputPartitions:
         # Searches are spaced out, because all records of a sender with a slow clock look delayed.
         if not self._buffer or time.monotonic() < self._next_backlog_search_s:
             return False
-        _, oldest_record, _, _ = self._buffer[0]
+        oldest_record = self._buffer[0].record
         return self._clock() - oldest_record.timestamp_ms * NS_PER_MS > LATE_NS
 
     def _raise_if_truncated(self) -> None:
@@ -329,7 +418,7 @@ class InputPartitions:
             if end_offset < source.fetch_offset:
                 raise KafkaError(f"topic {source.topic} was recreated or truncated while it was being read")
 
-    def _add_to_buffer(self, messages: Sequence[Any]) -> None:
+    def _add_to_buffer(self, messages: Sequence[Any]) -> None:  # noqa: C901 - see the docstring
         """Append fetched Kafka messages to the buffer, each with the time by which it is merged.
 
         Marks of a partition's end, redelivered records, records with forged offsets and copies of journaled records are
@@ -339,7 +428,8 @@ class InputPartitions:
         append_to_buffer = self._buffer.append
         refetching = set[int]()  # the `id` of each source whose remaining messages will be fetched again
         for message in messages:
-            source = sources[message.topic(), message.partition()]
+            partition = message.partition()
+            source = sources[message.topic(), partition]
             offset = message.offset()
             if refetching and id(source) in refetching:
                 continue
@@ -368,20 +458,28 @@ class InputPartitions:
 
             value = message.value()
             _, written_ms = message.timestamp()
-            head = head_of(value)
+
+            # A tick or a bar is parsed here, and never again. Of any other record, only the time is needed yet.
+            price = parse(value) if source.price_types and value else None
+            if price is not None and type(price) in source.price_types:
+                observed_at = price.observed_at
+            else:
+                price = None
+                observed_at = head_of(value).observed_at
 
             # A partition's merge time never goes back, so that its records keep their order.
-            if head.observed_at > source.merge_time:
+            if observed_at > source.merge_time:
                 # A record cannot have been observed after it was written, whatever it claims. It gets 1 s of leeway.
                 latest_plausible = written_ms * NS_PER_MS + NS_PER_S
-                if head.observed_at <= latest_plausible:
-                    source.merge_time = head.observed_at
+                if observed_at <= latest_plausible:
+                    source.merge_time = observed_at
                 else:
                     source.merge_time = max(source.merge_time, latest_plausible)
 
-            source.buffered_bytes += size_of(value)
-            record = RawRecord(source.topic, source.topic_partition.partition, offset, written_ms, value)
-            append_to_buffer((source.merge_time, record, head, source))
+            size_bytes = len(value or b"") + OVERHEAD_BYTES
+            source.buffered_bytes += size_bytes
+            record = RawRecord(source.topic, partition, offset, written_ms, value, None, price)
+            append_to_buffer(_Buffered(source.merge_time, record, size_bytes, source))
 
     def _is_beyond_end(self, source: _Source, offset: int) -> bool:
         """Return whether an offset lies at or after its partition's end, where no record can be."""
@@ -397,6 +495,7 @@ class InputPartitions:
     def _skip_one_offset(self, source: _Source) -> None:
         """Read on from the next offset. A seek would fail once the client has run past the partition's end."""
         source.fetch_offset += 1
+        self._urgent_reader.close()  # it may have gone on from the false offset too
         partition = source.topic_partition
         self._consumer.incremental_unassign([partition])
         self._consumer.incremental_assign([TopicPartition(partition.topic, partition.partition, source.fetch_offset)])
@@ -415,8 +514,3 @@ class InputPartitions:
             self._consumer.resume([source.topic_partition for source in to_resume])
         for source in to_pause + to_resume:
             source.is_paused = not source.is_paused
-
-
-def size_of(value: bytes | None) -> int:
-    """Return the memory that a record with this value takes, in bytes."""
-    return len(value or b"") + OVERHEAD_BYTES

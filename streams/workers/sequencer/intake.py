@@ -5,8 +5,10 @@ no book reads are skipped, not refused, because nothing is wrong with them.
 """
 
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from typing import NamedTuple
 
 import msgspec
 
@@ -68,6 +70,7 @@ _LOWEST_PRICE_FIELD: dict[type[Event], str] = {
     QuoteTicked: "bid",
     OrderFilled: "price",
 }
+PRICE_TYPES_BY_TOPIC: dict[str, tuple[type[Event], ...]] = {"ticks": (TradeTicked, QuoteTicked), "bars": (BarClosed,)}
 _STOP_COMMANDS = KillSwitchPulled, BookPaused
 _UNKNOWN_CHECKSUM = 0
 _NO_BOOKS: Sequence[str] = ()
@@ -127,6 +130,12 @@ def identity_of(topic: str, book: str, event_id: str) -> str:
     if topic in FILL_TOPICS:
         return f"{FILLS}/{book}/{event_id}"
     return f"{topic}/{event_id}"
+
+
+class OrdinaryTicks(NamedTuple):
+    """Consecutive trades and quotes that were accepted together, by the books that read them."""
+
+    by_book: Mapping[str, list[Event]]
 
 
 class Intake:
@@ -193,17 +202,25 @@ class Intake:
 
     def _remember_accepted(self, identity: str, checksum: int) -> None:
         """Remember an accepted event, so that a repeat of it is refused. The oldest is forgotten, to bound memory."""
-        if identity in self._accepted_checksums:
-            return
-        self._accepted_checksums[identity] = checksum
-        self._accepted_identities.append(identity)
-        self._accepted_since_opening += 1
+        if identity not in self._accepted_checksums:
+            self._accepted_checksums[identity] = checksum
+            self._register_newly_accepted((identity,))
 
-        if len(self._accepted_identities) > REMEMBERED_IDS:
+    def _register_newly_accepted(self, identities: Sequence[str]) -> None:
+        """Queue identities that were just added to `_accepted_checksums`, and forget as many of the oldest."""
+        self._accepted_identities += identities
+        for _ in range(len(self._accepted_identities) - REMEMBERED_IDS):
             del self._accepted_checksums[self._accepted_identities.popleft()]
+
         # By now, all events that were read from the journal are older than the newest `REMEMBERED_IDS`.
-        if self._accepted_since_opening == REMEMBERED_IDS:
+        self._accepted_since_opening += len(identities)
+        if self._accepted_since_opening >= REMEMBERED_IDS:
             self._journaled_checksums.clear()
+
+    @property
+    def instruments(self) -> AbstractSet[str]:
+        """The instruments that any of the books reads."""
+        return self._books_by_instrument.keys()
 
     def is_unread(self, topic: str, head: InputHead) -> bool:
         """Return whether a record is market data or a text that no book reads."""
@@ -228,6 +245,72 @@ class Intake:
         """
         reads_topic = topic != PAPER_FILLS or name in self._paper_books
         return name if self.is_active_book(name) and reads_topic else ""
+
+    def accept_ordinary_ticks(self, records: Sequence[RawRecord], now: int) -> Iterator[OrdinaryTicks | RawRecord]:
+        """Accept each run of ordinary ticks at once and yield it. Yield every other record, in order, for `accept`.
+
+        The caller must pass such a record to `accept` before it resumes. The outcome is then the same as if `accept`
+        had seen every record, but most inputs are ordinary ticks, and this takes them several times as fast.
+        """
+        next_index = 0
+        while next_index < len(records):
+            ticks = (
+                self._accept_while_ordinary(records, next_index, now) if records[next_index].topic == "ticks" else []
+            )
+            if ticks:
+                yield OrdinaryTicks(self._ticks_by_book(ticks))
+                next_index += len(ticks)
+            if next_index < len(records):
+                yield records[next_index]
+                next_index += 1
+
+    def _accept_while_ordinary(self, records: Sequence[RawRecord], start: int, now: int) -> list[Event]:
+        """Accept the records from index `start` on while they are ordinary ticks, and return those.
+
+        A tick is ordinary if none of the special cases of `accept` can apply: it is valid, new, in order, read by a
+        book, not below zero, and neither stale nor ahead of `now`. This refuses nothing, and only stops.
+        """
+        ticks: list[Event] = []
+        identities: list[str] = []
+        accepted_checksums = self._accepted_checksums
+        for index in range(start, len(records)):
+            record = records[index]
+            if record.topic != "ticks" or not record.value:
+                break
+            try:
+                tick = record.event or decode(record.value, record.parsed_price)
+            except RefusedError:
+                break
+            record.event = tick  # other sequencers share the record, and need not decode it again
+
+            newest_by_instrument = self._newest_ticks.get(type(tick))  # None unless it is a live book's tick
+            if newest_by_instrument is None or tick.key not in self._books_by_instrument:
+                break
+            is_current = record.timestamp_ms * NS_PER_MS - STALE_NS <= tick.observed_at <= now
+            is_in_order = tick.occurred_at >= newest_by_instrument.get(tick.key, 0)
+            if not (is_current and is_in_order and getattr(tick, _LOWEST_PRICE_FIELD[type(tick)]) >= 0):
+                break
+            identity = identity_of("ticks", "", tick.id)
+            if identity in accepted_checksums or identity in self._journaled_checksums:
+                break
+
+            newest_by_instrument[tick.key] = tick.occurred_at
+            accepted_checksums[identity] = checksum_of(tick)
+            identities.append(identity)
+            ticks.append(tick)
+        self._register_newly_accepted(identities)
+        return ticks
+
+    def _ticks_by_book(self, ticks: list[Event]) -> dict[str, list[Event]]:
+        """Return ticks by the books that read them, in their order. Each has at least one reader."""
+        if len(self._books_with_settings) == 1:
+            return dict.fromkeys(self._books_with_settings, ticks)
+
+        by_book: dict[str, list[Event]] = {}
+        for tick in ticks:
+            for book in self._books_by_instrument[tick.key]:
+                by_book.setdefault(book, []).append(tick)
+        return by_book
 
     def accept(self, record: RawRecord, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:
         """Validate an input record. Return its event with the names of the books that get it, or else a dead letter.
@@ -276,7 +359,7 @@ class Intake:
             raise RefusedError("record", "", "is empty")
         event = record.event
         if event is None:
-            event = decode(record.value)
+            event = decode(record.value, record.parsed_price)
             record.event = event  # other sequencers share the record, and need not decode it again
 
         topic = record.topic

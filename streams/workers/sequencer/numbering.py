@@ -5,6 +5,9 @@ observed. A `BacklogFound` precedes them, because no position may be opened on o
 by itself, such as a slow operator's command, is no backlog.
 """
 
+from collections.abc import Sequence
+from itertools import accumulate, count
+
 import msgspec
 
 from quorum.display import formats
@@ -75,10 +78,38 @@ class JournalNumbering:
         clock_event = msgspec.structs.replace(clock_event, id=f"{clock_event.id}/{self.seqs[book] + 1}")
         records.append(self.next_record(clock_event, book))
 
-    def append(self, event: Event, book: str, now: int, records: list[Event]) -> None:
+    def append_ticks(self, ticks: Sequence[Event], book: str, now: int, records: list[Event]) -> None:
+        """Append one or more trades and quotes to `records`, with the same result as `append` for each, but faster."""
+        # Only the first can follow a command or an outage.
+        first_tick, *later_ticks = ticks
+        self.append(first_tick, book, now, records)
+        if not later_ticks:
+            return
+
+        # The book's time never goes back.
+        observed_times = [tick.observed_at for tick in later_ticks]
+        first_book_time, *book_times = accumulate(observed_times, max, initial=self.last_times[book])
+
+        # No later tick begins a backlog if all are recent, or if the last `BacklogFound` covers them all.
+        are_recent = now - min(first_book_time, *observed_times) <= BEHIND_NS
+        are_covered = book_times[-1] < self._backlog_until.get(book, 0)
+        if not (are_recent or are_covered):
+            for tick in later_ticks:
+                self.append(tick, book, now, records)
+            return
+
+        records += [
+            msgspec.structs.replace(tick, book=book, seq=seq, observed_at=book_time)
+            for tick, seq, book_time in zip(later_ticks, count(self.seqs[book] + 1), book_times, strict=False)
+        ]
+        self.seqs[book] += len(later_ticks)
+        self.last_times[book] = book_times[-1]
+
+    def append(self, event: Event, book: str, now: int, records: list[Event], oldest_overtaken_at: int = 0) -> None:
         """Append an event to `records` as the book's next journal record.
 
-        A clock event, a `BacklogFound` or both may be inserted before it.
+        A clock event, a `BacklogFound` or both may be inserted before it. If the event has overtaken other inputs,
+        `oldest_overtaken_at` is the time of the oldest.
         """
         # A command must take effect before the next input, even if both have waited through an outage.
         command_seq = self._command_seqs.pop(book, None)
@@ -88,8 +119,11 @@ class JournalNumbering:
 
         # An old price, or a book whose time lags far behind, may begin a backlog, in which nothing may be opened.
         is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
-        if is_old_price or now - self.last_times.get(book, 0) > BEHIND_NS:
-            self._append_backlog(event, book, now, records, is_old_price=is_old_price)
+        # An event that overtakes old prices moves the book's time to the present, although its prices stay old.
+        has_overtaken_old_prices = 0 < oldest_overtaken_at < now - BEHIND_NS
+        has_old_prices = is_old_price or has_overtaken_old_prices
+        if has_old_prices or now - self.last_times.get(book, 0) > BEHIND_NS:
+            self._append_backlog(event, book, now, records, has_old_prices=has_old_prices)
 
         records.append(self.next_record(event, book))
 
@@ -97,24 +131,25 @@ class JournalNumbering:
         if isinstance(event, Command) and self.seqs[book] > 1:
             self._command_seqs[book] = self.seqs[book]
 
-    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, is_old_price: bool) -> None:
+    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, has_old_prices: bool) -> None:
         """Append a `BacklogFound` to `records` if `event` begins a backlog: the desk then opens nothing until `now`.
 
-        That is the case for an old price or after an outage, unless the previous `BacklogFound` covers the event. New
-        settings never begin a backlog; they may be the record that creates the book, which has to be its first.
+        That is the case with old prices or after an outage, unless the previous `BacklogFound` covers the event. The
+        settings that create a book have to be its first record. Later ones begin a backlog only with old prices.
         """
         book_time = self.last_times.get(book, 0)  # 0 for a new book
         previous_until = self._backlog_until.get(book, 0)
         record_time = max(book_time, event.observed_at)
         is_covered = record_time < previous_until
-        if is_covered or type(event) is BookChangeRequested:
+        is_exempt = type(event) is BookChangeRequested and not (has_old_prices and book_time)
+        if is_covered or is_exempt:
             return
 
         # An outage is a long time that neither the journal nor the previous `BacklogFound` covers. A new book has
         # neither, so the age of its first event counts.
         uncovered_since = max(book_time, previous_until) or event.observed_at
         is_after_outage = now - uncovered_since > BEHIND_NS
-        if not (is_after_outage or is_old_price):
+        if not (is_after_outage or has_old_prices):
             return
 
         until = max(now, record_time + 1)  # it must cover at least this record

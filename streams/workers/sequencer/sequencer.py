@@ -36,7 +36,16 @@ from quorum.streams.transports.raw_records import RawRecord, local_record
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.command_watch import CommandWatch
 from quorum.streams.workers.sequencer.deletions import HALTING_TOPICS, deletion_alert, deletion_halt, may_affect
-from quorum.streams.workers.sequencer.intake import PUBLIC, InputHead, Intake, alert_about, head_of, is_in_the_future
+from quorum.streams.workers.sequencer.desk_lead import RECHECK_S, DeskLead
+from quorum.streams.workers.sequencer.intake import (
+    PUBLIC,
+    InputHead,
+    Intake,
+    OrdinaryTicks,
+    alert_about,
+    head_of,
+    is_in_the_future,
+)
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, loss_alert
 from quorum.streams.workers.sequencer.numbering import crash_alert
 from quorum.streams.workers.sequencer.pace import TRANSACTION_S, Pace
@@ -143,6 +152,7 @@ class Sequencer(WorkerService):
         self._backlog_checked_at = 0
         """When the inputs were last known to have no older records."""
         self._pace = pace or Pace()
+        self._desk_lead = DeskLead(kafka, partition, {})
         self._gather_until_s = 0.0
         """Until when inputs are collected for the next transaction, by the monotonic clock."""
         self._written_s = 0.0
@@ -308,6 +318,7 @@ class Sequencer(WorkerService):
 
         self._raise_if_journal_is_lost()
         self._report_crash()
+        self._desk_lead = DeskLead(self._kafka, self._partition, self._journal.seqs)
 
         # The books' time must not go back, even if this worker's clock is behind that of the previous writer.
         newest_record_at = max(self._journal.last_times.values(), default=0)
@@ -399,15 +410,17 @@ class Sequencer(WorkerService):
         if inputs.partitions_with_deletions:
             self._report_deletions(inputs.partitions_with_deletions, now, journaled)
             inputs.partitions_with_deletions.clear()
-        for raw in raw_records:
-            self._journal_or_refuse(raw, now, latest_plausible, journaled)
+        self._journal_or_refuse_all(raw_records, now, latest_plausible, journaled)
         busy_book_count = len(self._journal.seqs.items() - seqs_before.items())  # the books that have got records
 
         # 3. Let the desks decide, and the strategies answer.
         self._append_clock_events(inputs, now, journaled)
         if journaled and not inputs.is_behind:
             self._ask_strategies(journaled, now, latest_plausible)
-        self._meter.processed(raw.topic for raw in raw_records)
+        self._meter.processed([raw.topic for raw in raw_records])
+        for topic in inputs.unread_topics:
+            self._meter.count_input_without_book(topic)
+        inputs.unread_topics.clear()
 
         # 4. Commit, and find out how long to gather inputs for the next transaction.
         # Only the commit is timed, because gathering inputs for longer saves commits but no work on records.
@@ -424,16 +437,22 @@ class Sequencer(WorkerService):
         A sequencer that is not behind first lets inputs gather, so that it needs fewer transactions. If none have come,
         it waits for one, but no longer than until its next clock event.
         """
+        # The sequencer that refuses invalid records for all also counts the prices that no book reads.
+        inputs.counts_unread_outside = self._intake.instruments if self._writes_shared_dead_letters else None
+
+        # Prices that are in the journal can no longer be overtaken, so they stay out while the desk is far behind.
+        self._desk_lead.refresh(self._journal.seqs)
+        self.waits_for = self._desk_lead.slow_books
+        if self.waits_for:
+            return inputs.poll_urgent(RECHECK_S, self._instruments)
+
         wait_s = WAIT_S
         gather_s = 0.0
         if not inputs.is_behind:
             until_clock_event_s = (self._next_clock_at - self._journal_clock()) / NS_PER_S
             wait_s = min(max(until_clock_event_s, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
-
-        # The sequencer that refuses invalid records for all must also see the prices of other instruments.
-        instrument_filter = None if self._writes_shared_dead_letters else self._instruments
-        return inputs.poll(wait_s, gather_s, instrument_filter)
+        return inputs.poll(wait_s, gather_s, self._instruments)
 
     def _append_clock_events(self, inputs: Subscription, now: int, journaled: list[Event]) -> None:
         """Append clock events to `journaled`, because only those make a desk place orders.
@@ -507,17 +526,15 @@ class Sequencer(WorkerService):
             journaled.append(journal.next_record(halt, book))
 
     def _is_relevant(self, topic: str, head: InputHead) -> bool:
-        """Return whether this sequencer must decode an input record, for one of its books or in order to refuse it.
+        """Return whether this sequencer must decode an input other than market data, for its books or to refuse it.
 
-        Market data and texts that no book reads are counted in the metrics.
+        Texts that no book reads are counted in the metrics.
         """
-        if topic in PUBLIC:  # market data and texts, which go to every book that reads their key
-            if self._intake.is_unread(topic, head):
-                if self._writes_shared_dead_letters:  # that sequencer also counts for all
-                    self._meter.count_input_without_book(topic)
-                return False
-            # Each sequencer validates the prices of its books only, so that none has to decode all.
-            return head.key in self._instruments or not head.is_market_data_on(topic)
+        if topic in PUBLIC:  # texts and series, which go to every book that reads their key, or invalid records
+            is_unread = self._intake.is_unread(topic, head)
+            if is_unread and self._writes_shared_dead_letters:  # that sequencer also counts for all
+                self._meter.count_input_without_book(topic)
+            return not is_unread
 
         if topic == CONTROL:
             return self._is_for_partition(head)
@@ -525,6 +542,22 @@ class Sequencer(WorkerService):
         # A fill that names no known book may still be for one of this partition's, which it must then halt.
         is_stray_fill = topic == FILLS and head.named_book not in self._all_book_names
         return self._writes_shared_dead_letters or is_stray_fill or self._intake.is_active_book(head.named_book)
+
+    def _journal_or_refuse_all(
+        self, raw_records: Sequence[RawRecord], now: int, latest_plausible: int, journaled: list[Event]
+    ) -> None:
+        """Validate inputs, and append them to `journaled` for this partition's books. Ordinary ticks go in runs."""
+        for item in self._intake.accept_ordinary_ticks(raw_records, now):
+            if not isinstance(item, OrdinaryTicks):
+                self._journal_or_refuse(item, now, latest_plausible, journaled)
+                continue
+
+            # A book gets the ticks from its start on. Those of other partitions have no start time here.
+            for book, ticks in item.by_book.items():
+                start_time = self._start_times.get(book, NEVER)
+                ticks_since_start = [tick for tick in ticks if tick.observed_at >= start_time]
+                if ticks_since_start:
+                    self._journal.append_ticks(ticks_since_start, book, now, journaled)
 
     def _journal_or_refuse(self, raw: RawRecord, now: int, latest_plausible: int, journaled: list[Event]) -> None:
         """Validate an input, and append it to `journaled` for each of this partition's books that it concerns.
@@ -549,7 +582,7 @@ class Sequencer(WorkerService):
         book = books[0]
         if partition_of(book) != self._partition:
             return
-        self._journal.append(event, book, now, journaled)
+        self._journal.append(event, book, now, journaled, raw.oldest_overtaken_at)
 
         # The executor recovers from its book's partition of `fills`, and must notice if its newest record is lost.
         is_in_books_partition = raw.topic == FILLS and raw.partition == self._partition

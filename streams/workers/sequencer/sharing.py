@@ -9,7 +9,7 @@ There is no reading thread: whichever sequencer needs records reads them for all
 
 import threading
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import chain, islice
@@ -22,13 +22,15 @@ from quorum.schemas.topics import Topic
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, InputPartitions, Offsets, size_of
-from quorum.streams.workers.sequencer.intake import InputHead
+from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, OVERHEAD_BYTES, InputPartitions, Offsets
+from quorum.streams.workers.sequencer.intake import InputHead, head_of
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""
 BATCH_OVERHEAD_BYTES = 2_000
 """Memory that a batch takes besides its records."""
+PRIVATE_S = 5.0
+"""How long a reader stays with one sequencer after that has held prices back. It may soon do so again."""
 STALLED_S = 1.0
 """A read that takes longer than this is stuck, so records may be waiting."""
 log = getLogger("quorum.inputs")
@@ -42,47 +44,45 @@ def _has_reached(offsets: Offsets, other: Offsets) -> bool:
 class _Batch:
     """The records of one read, in order, and the offsets before and after them."""
 
-    def __init__(
-        self, records: list[tuple[RawRecord, InputHead]], start_offsets: Offsets, inputs: InputPartitions
-    ) -> None:
+    def __init__(self, records: list[RawRecord], start_offsets: Offsets, inputs: InputPartitions) -> None:
         """Index `records`, which `inputs` has just returned."""
         self._records = records
         self.start_offsets = start_offsets
         self.end_offsets = inputs.next_offsets
         self.checkpoint = inputs.checkpoint
 
-        self.size_bytes = BATCH_OVERHEAD_BYTES
+        # Each record takes its memory twice, because it is kept with its decoded event.
+        record_bytes = sum([len(record.value or b"") for record in records]) + len(records) * OVERHEAD_BYTES
+        self.size_bytes = BATCH_OVERHEAD_BYTES + 2 * record_bytes
 
         # Prices are indexed by instrument, so that no sequencer has to look at those of the others.
-        self._price_indexes: dict[str, list[int]] = {}
-        self._other_indexes: list[int] = []
-        for index, (record, head) in enumerate(records):
-            self.size_bytes += 2 * size_of(record.value)  # with its decoded event
+        self._price_indexes = defaultdict[str, list[int]](list)
+        self._other_heads: dict[int, InputHead] = {}
+        """The identifying fields of each other record, by its index."""
+        for index, record in enumerate(records):
+            if record.parsed_price is not None:
+                self._price_indexes[record.parsed_price.key].append(index)
+                continue
+            head = head_of(record.value)
             if head.is_market_data_on(record.topic):
-                self._price_indexes.setdefault(head.key, []).append(index)
+                self._price_indexes[head.key].append(index)
             else:
-                self._other_indexes.append(index)
+                self._other_heads[index] = head
 
-    def select(
-        self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, InputHead], bool]
-    ) -> list[RawRecord]:
-        """Return, in order, the market data of these instruments and the other records that pass `is_relevant`.
-
-        If `instruments` is None, `is_relevant` decides on the market data too.
-        """
+    def select(self, instruments: AbstractSet[str], is_relevant: Callable[[str, InputHead], bool]) -> list[RawRecord]:
+        """Return, in order, the market data of these instruments and the other records that pass `is_relevant`."""
         records = self._records
-        if instruments is None:
-            return [record for record, head in records if is_relevant(record.topic, head)]
+        other_indexes = [index for index, head in self._other_heads.items() if is_relevant(records[index].topic, head)]
+        if len(other_indexes) == len(self._other_heads) and self._price_indexes.keys() <= instruments:
+            return records
 
-        relevant_indexes = []
-        for index in self._other_indexes:
-            record, head = records[index]
-            if is_relevant(record.topic, head):
-                relevant_indexes.append(index)
         price_indexes = [self._price_indexes[instrument] for instrument in self._price_indexes.keys() & instruments]
+        return [records[index] for index in sorted(chain(other_indexes, *price_indexes))]
 
-        selected = [records[index] for index in sorted(chain(relevant_indexes, *price_indexes))]
-        return [record for record, _ in selected]
+    def topics_of_market_data_outside(self, instruments: AbstractSet[str]) -> list[str]:
+        """Return the topic of each record of market data that is for none of these instruments."""
+        other_instruments = self._price_indexes.keys() - instruments
+        return [self._records[index].topic for key in other_instruments for index in self._price_indexes[key]]
 
 
 class _ActiveRead(NamedTuple):
@@ -118,6 +118,8 @@ class _SharedReader:
         """
         self.is_behind = inputs.is_behind
         self.has_failed = False
+        self.private_until_s = 0.0
+        """Until when it serves only its one subscription, which has held prices back, by the monotonic clock."""
         self.grown_topics: list[str] = []
 
     def add(self, batch: _Batch, *, keep_consumed: bool) -> None:
@@ -145,6 +147,10 @@ class _SharedReader:
         if self.has_failed:
             return False
         return _has_reached(offsets, self.start_offsets) and _has_reached(self.end_offsets, offsets)
+
+    def is_private(self) -> bool:
+        """Return whether no subscription may move to this reader or away from it."""
+        return time.monotonic() < self.private_until_s
 
     def is_stalled(self) -> bool:
         """Return whether a read is stuck, so that records may be waiting."""
@@ -195,17 +201,24 @@ class Subscription:
         """The partitions that have lost unread records. The caller reports and clears them before it saves offsets."""
         self.is_behind = False
         """Whether more records are known to be waiting."""
+        self.counts_unread_outside: AbstractSet[str] | None = None
+        """The instruments that any book reads, if this sequencer counts the market data of all others."""
+        self.unread_topics: list[str] = []
+        """The topic of each such record. The caller counts and clears them."""
 
-    def connect(self, start_without_offset: Literal["earliest", "latest"]) -> None:
+    def connect(self, start_without_offset: Literal["earliest", "latest"], *, is_private: bool = False) -> None:
         """Leave any previous reader, and open a new one at the saved offsets.
 
-        A topic that has none begins at `start_without_offset`. Raises KafkaError if the cluster does not answer.
+        A topic that has none begins at `start_without_offset`. If the reader `is_private`, no other subscription
+        joins it for now. Raises KafkaError if the cluster does not answer.
         """
         reader = _SharedReader(
             InputPartitions(self._kafka, self._topics, self._saved_offsets, start_without_offset, self._clock)
         )
         self.close()
         reader.next_batch_numbers[self] = 0
+        if is_private:
+            reader.private_until_s = time.monotonic() + PRIVATE_S
         self._reader = reader
         self.is_behind = reader.is_behind
 
@@ -249,17 +262,33 @@ class Subscription:
             self._readers.open.remove(reader)
         return is_unused
 
-    def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[RawRecord]:
+    def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str]) -> list[RawRecord]:
         """Return the next input records in order. Gather them for `gather_s`; if none came, wait up to `wait_s`.
 
-        Market data is filtered by `instruments`, and other records by the subscription's `is_relevant` function. If
-        `instruments` is None, that function filters all records.
+        Market data is filtered by `instruments`, and other records by the subscription's `is_relevant` function.
         """
         if gather_s > 0:
             time.sleep(gather_s)
         self._choose_reader()
         self._read_or_wait(max(wait_s - gather_s, 0.0))
         return self._consume_batches(instruments)
+
+    def poll_urgent(self, wait_s: float, instruments: AbstractSet[str]) -> list[RawRecord]:
+        """Like `poll`, but read on only in commands and fills. The other inputs stay in Kafka for a later `poll`."""
+        # Other sequencers must not wait for this one's desk, so it first leaves a reader that it shares.
+        self._choose_reader()
+        if not self._keep_reader_private():
+            self.connect(start_without_offset="earliest", is_private=True)
+        self._read_or_wait(wait_s, only_urgent=True)
+        return self._consume_batches(instruments)
+
+    def _keep_reader_private(self) -> bool:
+        """Keep other subscriptions away from the present reader for `PRIVATE_S`. Return False if one is there."""
+        with self._readers.lock:
+            is_alone = len(self._reader.next_batch_numbers) == 1
+            if is_alone:
+                self._reader.private_until_s = time.monotonic() + PRIVATE_S
+        return is_alone
 
     def refresh_is_behind(self) -> None:
         """Ask Kafka where the input topics end, and set `is_behind` if this sequencer has yet to consume up to there.
@@ -315,14 +344,16 @@ class Subscription:
 
         It must have at least `min_subscriptions`. The caller holds the lock.
         """
+        if self._reader.is_private():
+            return None
         for other in self._readers.open:
-            if other is self._reader or other.inputs.partitions != self._reader.inputs.partitions:
+            if other is self._reader or other.is_private() or other.inputs.partitions != self._reader.inputs.partitions:
                 continue
             if len(other.next_batch_numbers) >= min_subscriptions and other.can_continue_from(self._next_offsets):
                 return other
         return None
 
-    def _read_or_wait(self, wait_s: float) -> None:
+    def _read_or_wait(self, wait_s: float, *, only_urgent: bool = False) -> None:
         """Read the next batch for all of the reader's sequencers, or wait up to `wait_s` for the one that does."""
         reader = self._reader
         done = threading.Event()
@@ -348,11 +379,13 @@ class Subscription:
 
         # Reading and waiting block, so they come after the lock is released.
         if other_read is None:
-            self._read_for_all(backlog_ends, wait_s, done)
+            self._read_for_all(backlog_ends, wait_s, done, only_urgent=only_urgent)
         elif wait_s > 0:
             other_read.done.wait(wait_s)
 
-    def _read_for_all(self, backlog_ends: Sequence[Offsets], wait_s: float, done: threading.Event) -> None:
+    def _read_for_all(
+        self, backlog_ends: Sequence[Offsets], wait_s: float, done: threading.Event, *, only_urgent: bool
+    ) -> None:
         """Poll Kafka, add the records to the shared reader as a batch, and set `done` to wake the other sequencers.
 
         The backlog is first extended to `backlog_ends`. If this raises, the reader has failed for all who use it.
@@ -364,7 +397,7 @@ class Subscription:
                 reader.inputs.extend_backlog(end_offsets)
             # If a suspected backlog turns out to be empty, the sequencers should learn that at once.
             is_backlog_empty = bool(backlog_ends) and not reader.inputs.is_behind
-            records = reader.inputs.poll(0.0 if is_backlog_empty else wait_s)
+            records = reader.inputs.poll(0.0 if is_backlog_empty else wait_s, only_urgent=only_urgent)
             reader.grown_topics = reader.inputs.grown_topics
             batch = _Batch(records, reader.end_offsets, reader.inputs)
         finally:
@@ -378,10 +411,10 @@ class Subscription:
                 reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.pending_backlog_ends)
             done.set()
 
-    def _consume_batches(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
+    def _consume_batches(self, instruments: AbstractSet[str]) -> list[RawRecord]:
         """Return this sequencer's records from the shared reader's new batches, and advance its offsets past them.
 
-        Of the market data, only that of `instruments` is returned, unless that is None.
+        Of the market data, only that of `instruments` is returned.
         """
         reader = self._reader
         with self._readers.lock:
@@ -398,6 +431,8 @@ class Subscription:
                 self.is_behind = True
                 break
             selected = batch.select(instruments, self._is_relevant)
+            if self.counts_unread_outside is not None:
+                self.unread_topics += batch.topics_of_market_data_outside(self.counts_unread_outside)
 
             # After a move between readers, it may have had some of these records from the previous one.
             if not _has_reached(batch.start_offsets, self._next_offsets):

@@ -16,7 +16,7 @@ from confluent_kafka import Message, Producer
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import encode_lines
 from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
@@ -34,7 +34,7 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
-from quorum.streams.transports.kafka.wire import PartitionId, SequencerCheckpoint, frame_headers, pack
+from quorum.streams.transports.kafka.wire import PartitionId, SequencerCheckpoint, frame_headers
 from quorum.streams.transports.raw_records import read_head_with_checksum
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.workers.sequencer.landmarks import Landmarks, with_newest, with_newest_pinned
@@ -316,9 +316,9 @@ class Journal(JournalNumbering):
             delivered.append(message)
 
         with transaction(self._producers[0]) as producer:
-            for frame in frames_of(map(encode, journaled)):
-                headers = frame_headers(checkpoint, len(frame))
-                producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=on_delivery)
+            for frame in frames_of(journaled):
+                headers = frame_headers(checkpoint, frame.count(b"\n") + 1 if frame else 0)
+                producer.produce(topic, frame, None, self._partition, headers=headers, on_delivery=on_delivery)
 
             # The first write shows whether this writer has resumed from the journal's true end.
             if self._assumed_end_offset is not None:
@@ -352,17 +352,20 @@ class Journal(JournalNumbering):
         self._assumed_end_offset = None
 
 
-def frames_of(encoded_records: Iterable[bytes]) -> list[list[bytes]]:
-    """Split encoded journal records into frames, each small enough for one Kafka record.
+def frames_of(records: Sequence[Event]) -> Iterator[bytes]:
+    """Encode journal records, one a line, and yield them in frames that are each small enough for one Kafka record.
 
     Without any records there is one empty frame, which still carries the checkpoint.
     """
-    frames: list[list[bytes]] = [[]]
-    frame_bytes = 0
-    for encoded in encoded_records:
-        if frame_bytes + len(encoded) > MAX_FRAME_BYTES:
-            frames.append([])
-            frame_bytes = 0
-        frames[-1].append(encoded)
-        frame_bytes += len(encoded) + 1  # with the line break between two records
-    return frames
+    lines = encode_lines(records)
+    if not lines:
+        yield b""
+
+    start = 0
+    while start < len(lines):
+        # A record that is larger than the limit gets a frame of its own.
+        end = lines.rfind(b"\n", start, start + MAX_FRAME_BYTES + 1)
+        if end < 0:
+            end = lines.index(b"\n", start)
+        yield lines[start:end]
+        start = end + 1

@@ -150,7 +150,7 @@ def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, m
     calm_at = START + 20 * NS_PER_S
     end_at = START + 30 * NS_PER_S
 
-    def unreliable(self: inputs.InputPartitions, wait_s: float) -> object:
+    def unreliable(self: inputs.InputPartitions, wait_s: float, **options: bool) -> object:
         records = poll(self, wait_s)
         if kernel.now < calm_at and random.random() < 0.02:
             counts["failures"] += 1
@@ -211,7 +211,7 @@ def test_sequencers_read_added_partitions_from_their_first_record_and_share_a_re
 def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(1)
 
-    def hang(*_: object) -> list[object]:
+    def hang(*_: object, **_options: bool) -> list[object]:
         stage.kernel.sleep(5)
         return []
 

@@ -63,6 +63,7 @@ class Inputs:
 
     is_behind = False
     partitions_with_deletions = ()
+    unread_topics: list[str] = []  # noqa: RUF012 - it stays empty
 
     def __init__(self, world: World, until: int) -> None:
         self.stopping = threading.Event()

@@ -5,7 +5,7 @@ snapshot even if instruments were added, removed or reordered. A change that wou
 refused.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal, localcontext
 from typing import Any, cast
 
@@ -71,11 +71,12 @@ class RunningBook:
         """Time of the next clock event that the book needs, in ns."""
         return NEVER if self.desk is None or self.is_retired else self.desk.decision_due_at
 
-    def skip_quiet_ticks(self, records: Sequence[Event]) -> Iterator[Event]:
+    def skip_quiet_ticks(self, records: Sequence[Event], until: Callable[[], int] = lambda: NEVER) -> Iterator[Event]:
         """Apply the quiet ticks among the next journal records in bulk, and yield all other records.
 
         `records` must continue the journal without a gap. The caller must pass each yielded record to `process` before
         it takes the next. The last record is always yielded. A skipped tick causes no event and closes no bar.
+        It was observed before the time `until()`, which a caller with a timer of its own may move at any record.
         """
         last = len(records) - 1
         lo = 0
@@ -86,7 +87,7 @@ class RunningBook:
             if desk and hi > lo:
                 if self._pace.instrument_count != len(desk.instruments):
                     self._pace = SearchPace(len(desk.instruments))
-                yield from skip_quiet(desk, records[lo:hi], self._pace)
+                yield from skip_quiet(desk, records[lo:hi], self._pace, until)
             yield records[hi]
             lo = hi + 1
         yield from records[lo:]

@@ -4,11 +4,10 @@ A backtest must journal a clock event as soon as one is due. A live journal alre
 a decision that is due ends no run: the desk makes it at the next `ClockTicked`, however late that comes.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from quorum.agents import skipping
 from quorum.agents.desk import Desk
-from quorum.agents.state.snapshot import NEVER
 from quorum.market.frame import EventFrame
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
@@ -31,7 +30,9 @@ def end_of_ticks(desk: Desk, records: Sequence[Event], lo: int, hi: int) -> int:
     return hi
 
 
-def skip_quiet(desk: Desk, ticks: Sequence[Event], pace: skipping.SearchPace) -> Iterator[Event]:
+def skip_quiet(
+    desk: Desk, ticks: Sequence[Event], pace: skipping.SearchPace, until: Callable[[], int]
+) -> Iterator[Event]:
     """Apply the quiet ticks of a run in bulk, and yield the others. The caller must apply each before it resumes."""
     if len(ticks) < pace.fewest_skipped:
         yield from ticks
@@ -40,7 +41,7 @@ def skip_quiet(desk: Desk, ticks: Sequence[Event], pace: skipping.SearchPace) ->
     frame = EventFrame(ticks, desk.instrument_ids)
     lo = 0
     while len(ticks) - lo >= pace.fewest_skipped:
-        hi = skipping.end_of_bulk(desk, frame, lo, NEVER, pace.rows_to_search)
+        hi = skipping.end_of_bulk(desk, frame, lo, until(), pace.rows_to_search)
         reached = lo
         if hi - lo >= pace.fewest_skipped:
             reached = skipping.skip_ticks(desk, frame, lo, hi, first_seq=ticks[lo].seq)

@@ -34,6 +34,7 @@ from quorum.schemas.events.targets import (
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import CodeHost
+from quorum.strategies.host.idle import IdlePeriod, idle_period
 from quorum.strategies.host.loading import Load
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.statements import Statements
@@ -54,6 +55,16 @@ class _State(msgspec.Struct):
     has_risk_file_failed: bool = False
 
 
+def _continuation(seq: int, records: Iterable[Event]) -> list[Event]:
+    """Return the records that continue a journal after its record `seq`, without repeated or out-of-order ones."""
+    next_records = []
+    for record in records:
+        if record.seq == seq + 1:
+            next_records.append(record)
+            seq += 1
+    return next_records
+
+
 class StrategyRunner:
     """Runs a live book's strategy and risk file, against a copy of the book's state that it builds from the journal."""
 
@@ -63,11 +74,13 @@ class StrategyRunner:
         book: Book | None = None,
         load: Load | None = None,
         reason_not_to_load: Callable[[Book], str] = lambda _: "",
+        on_progress: Callable[[], None] = lambda: None,
     ) -> None:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings.
 
         By default, only the files of `book` and trusted ones are loaded. `reason_not_to_load` is called before the code
-        of any settings runs, and returns why it must not.
+        of any settings runs, and returns why it must not. `on_progress` is called after each record that `feed`
+        processes by itself, and not in bulk.
         """
         self.running = RunningBook(name, book)
         self.seq = 0
@@ -77,6 +90,7 @@ class StrategyRunner:
         """The host before, until new code has loaded and taken over from it."""
         self._load = load or live(book.code if book else ())
         self._reason_not_to_load = reason_not_to_load
+        self._on_progress = on_progress
         self._state = _State()
         self._closed: Closed = []
         """The bars that have closed, and that the strategy has yet to see."""
@@ -109,22 +123,43 @@ class StrategyRunner:
         """Whether the book is retired, or was stopped by an error in processing its journal."""
         return self._is_stopped or self.running.is_retired
 
+    @property
+    def has_answers(self) -> bool:
+        """Whether `answers` may return any: some are owed, and the book is not working off a backlog."""
+        desk = self.running.desk
+        if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
+            return False
+        return bool(self._state.owed)
+
+    @property
+    def idle_period(self) -> IdlePeriod:
+        """The next journal records that call for no answer, once the present ones have been published."""
+        desk = self.running.desk
+        if desk is None:
+            return IdlePeriod()
+        repeat_times = (at + REPEAT_NS for at in self._published_at.values() if desk.now < at + REPEAT_NS)
+        return idle_period(desk, min(self.due, min(repeat_times, default=NEVER)))
+
     def feed(self, records: Iterable[Event]) -> None:
         """Process the journal records that continue the sequence, and skip repeated or out-of-order ones."""
-        for record in records:
-            if record.seq == self.seq + 1 and not self.has_ended:
-                try:
-                    self._follow(record)
-                except Exception:  # it must not stop other books. The desk fails too, or finds the strategy silent
-                    log.exception("strategy stopped", extra={"book": self.running.name, "seq": record.seq})
-                    self._is_stopped = True
+        next_records = [] if self.has_ended else _continuation(self.seq, records)
+        try:
+            # A quiet tick closes no bar. It concerns the strategy only if it is the first at or after the time `due`.
+            for record in self.running.skip_quiet_ticks(next_records, until=lambda: self.due):
                 self.seq = record.seq
+                self._follow(record)
+                if self.has_ended:
+                    return
+                self._on_progress()
+        except Exception:  # it must not stop other books. The desk fails too, or finds the strategy silent
+            log.exception("strategy stopped", extra={"book": self.running.name, "seq": self.seq})
+            self._is_stopped = True
 
     def answers(self, now: int) -> list[Event]:
         """Return the strategy's outputs to publish. Call it only after catching up, so that none is stale."""
         desk = self.running.desk
         state = self._state
-        if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
+        if desk is None or not self.has_answers:
             return []
 
         # A risk check's result expires. Any other answer that has not reached the journal is published again.

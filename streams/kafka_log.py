@@ -15,9 +15,11 @@ from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS, TARGETS, TOPIC_OF
 from quorum.streams.event_log import EventLog
+from quorum.streams.ops.backlog_watch import unread_inputs
 from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
 from quorum.streams.transports.kafka.admin import deployment
+from quorum.streams.transports.kafka.backlog import describe_input_backlog, describe_unread
 from quorum.streams.transports.kafka.blocked_partitions import why_commands_wait
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.permissions import explain_failure
@@ -116,18 +118,35 @@ class KafkaLog(EventLog):
     def _await_outcome(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
         """Read the journal and the dead letters from the offsets `starts`, and return the outcome of a command.
 
-        If it has appeared in neither by the monotonic time `until`, the outcome says whether a transaction blocks it.
+        If it has appeared in neither by the monotonic time `until`, the outcome says what keeps it waiting.
         """
+        is_sequencer_alive = False
         with Reader(self.kafka, starts, group="operator", reset="earliest") as reader:
             while time.monotonic() < until:
                 for message in reader.gather(POLL_S, 1_000):
                     if reader.topic_of(message) == JOURNAL:
+                        is_sequencer_alive = True
                         outcome = _outcome_if_journaled(message, command.id)
                     else:
                         outcome = _outcome_if_refused(message, command.id)
                     if outcome:
                         return outcome
-        return CommandOutcome(blocked_reason=why_commands_wait(self.kafka))
+        reason = why_commands_wait(self.kafka) or self._why_unread(command, is_sequencer_alive=is_sequencer_alive)
+        return CommandOutcome(blocked_reason=reason)
+
+    def _why_unread(self, command: Command, *, is_sequencer_alive: bool) -> str:
+        """Return the backlog in which a command waits; empty if nothing shows that a sequencer has one."""
+        checkpoint = newest_checkpoint(self.kafka, partition_of(command.key))
+        unread = unread_inputs(self.kafka, checkpoint) if checkpoint.seqs and not checkpoint.has_shut_down else {}
+        if is_sequencer_alive:
+            backlog = describe_input_backlog(unread, checkpoint.waits_for) if unread else "the sequencer is slow"
+            return f"{backlog}: check `quorum status`"
+        if unread.keys() <= {CONTROL}:
+            return ""
+        return (
+            f"the sequencer has {describe_unread(unread)} unread and has written nothing meanwhile, so it is starting,"
+            " stuck or not running: check `quorum status`"
+        )
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         """Yield a book's events on a topic, partition by partition, oldest first."""

@@ -2,24 +2,45 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from faust.exceptions import ConsumerNotStarted
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.agents import build_bars, measure_sentiment
 from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.app import create_app
 from quorum.streams.ops.status import describe_missing_prices
+from quorum.streams.supervisor.monitoring.health import NextOffsets
 from quorum.streams.supervisor.restart_loop import Turns
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.faust.running import FaustService
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.desk.partition import DeskPartition
 from quorum.streams.workers.feeds.window_processor import FirstStart, WindowRole
 from quorum.streams.workers.feeds.windows import Windows
+from quorum.streams.workers.strategy.worker import Strategies
+
+
+def _assignment(service: FaustService) -> list[tuple[str, int]]:
+    """Return the partitions that a service has, with topics named as on the cluster. Any thread may call this."""
+    app = service.app
+    if app is None:
+        return []
+    try:
+        return [(topic, number) for topic, number in app.consumer.assignment()]
+    except ConsumerNotStarted:
+        return []
+
+
+def journal_offsets(started: Mapping[int, DeskPartition | Strategies], assigned: Iterable[int]) -> NextOffsets:
+    """Return the next offset of each `assigned` journal partition; None for one that has not `started`."""
+    states = {number: started.get(number) for number in assigned}
+    return {(JOURNAL, number): state.next_offset if state else None for number, state in states.items()}
 
 
 class DeskService(FaustService):
@@ -33,27 +54,13 @@ class DeskService(FaustService):
         handler = JournalHandler(kafka, self._role)
         super().__init__(partial(create_app, kafka, "desk", desk=handler, worker=worker), handler)
 
-    def next_offsets(self) -> dict[int, int | None]:
-        """Return the next offset to process of each assigned journal partition; None before its first record.
-
-        Any thread may call this.
-        """
-        app = self.app
-        if app is None:
-            return {}
-        try:
-            assigned = [number for _topic, number in app.consumer.assignment()]
-        except ConsumerNotStarted:
-            return {}
-
-        started = self._role.partitions
-        return {number: started[number].next_offset if number in started else None for number in assigned}
+    def next_offsets(self) -> NextOffsets:
+        return journal_offsets(self._role.partitions, [number for _, number in _assignment(self)])
 
     def missing_prices(self) -> str:
         """Describe which books on this worker lack prices; return "" if none does. Any thread may call this."""
         descriptions = []
-        assigned_partition_numbers = self.next_offsets().keys()
-        for number in assigned_partition_numbers:
+        for _, number in _assignment(self):
             partition = self._role.partitions.get(number)
             if partition is None:
                 continue
@@ -80,6 +87,9 @@ class StrategyService(FaustService):
         self._role = StrategyRole(kafka, clock)
         handler = JournalHandler(kafka, self._role)
         super().__init__(partial(create_app, kafka, "strategy", strategies=handler, worker=worker), handler)
+
+    def next_offsets(self) -> NextOffsets:
+        return journal_offsets(self._role.partitions, [number for _, number in _assignment(self)])
 
     def turns(self) -> Turns:
         """Run the application, and end the strategies' processes however it ends."""
@@ -110,3 +120,9 @@ class WindowService(FaustService):
             handler = measure_sentiment.make_handler(kafka, group=group, start=start, windows=windows)
             create = partial(create_app, kafka, group, worker=worker, sentiment=handler)
         super().__init__(create, handler)
+        self._window_handler = handler
+        self._namespace = kafka.namespace
+
+    def next_offsets(self) -> NextOffsets:
+        partitions = [(topic.removeprefix(self._namespace), number) for topic, number in _assignment(self)]
+        return {partition: self._window_handler.next_offset(partition) for partition in partitions}

@@ -21,11 +21,12 @@ from quorum.streams.hosting.process import Process, model_api_keys
 from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
-from quorum.streams.supervisor.restart_loop import Threads, WorkerService
+from quorum.streams.supervisor.restart_loop import Threads, WorkerService, supervise
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka import admin, topic_check
 from quorum.streams.transports.kafka.access_errors import await_rights
 from quorum.streams.transports.kafka.cluster import wait_until
+from quorum.streams.transports.kafka.lag_probe import LagProbe
 from quorum.streams.transports.kafka.permissions import feed_roles
 from quorum.streams.transports.kafka.reading import newest_checkpoint
 from quorum.streams.transports.kafka.settings import Kafka, kafka_from, partition_of
@@ -194,6 +195,14 @@ class KafkaProcess(Process):
             yield
         if failures:
             raise failures[0]
+
+    @contextmanager
+    def measuring_lag(self) -> Iterator[None]:
+        """Measure the lag of this process's services during the block. `run` does that by itself."""
+        probe = LagProbe(self.kafka, self.health)
+        with Threads(stop_timeout_s=0) as threads:  # a request that hangs must not delay the exit
+            threads.start("lag", partial(supervise, self.event_log.why_failed, self.health, "lag", lambda: probe))
+            yield
 
     def run_alerts(self, routes: Path) -> None:
         """Deliver alerts. Unlike other roles, this one starts without Kafka, to report that it is missing."""

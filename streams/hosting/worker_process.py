@@ -14,18 +14,21 @@ from contextlib import closing
 from functools import partial
 from logging import getLogger
 from typing import Any, Literal
+from weakref import WeakValueDictionary
 
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
 from quorum.streams.hosting.agent_services import DeskService, StrategyService
+from quorum.streams.hosting.desk_watch import DeskWatch
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerService, supervise, tune_interpreter
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka import permissions
 from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch
-from quorum.streams.transports.kafka.lag import EVERY_S, JournalLag, why_unreachable
+from quorum.streams.transports.kafka.lag import why_unreachable
+from quorum.streams.transports.kafka.lag_probe import LagProbe
 from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.paper.executor import PaperExecutor
@@ -46,6 +49,7 @@ BOOKS_PER_DESK = 50
 """Number of books for which a further desk is worth its memory."""
 STRATEGIES_STOP_TIMEOUT_S = 5.0
 """Seconds for strategies to save their states. A failed sequencer waits no longer before it starts again."""
+CHECK_EVERY_S = 5.0
 log = getLogger("quorum.worker")
 
 
@@ -139,6 +143,8 @@ class Worker:
         self._start_without_offset = start
         self._extra_services = dict(extra_services or {})
         self._desk_service: DeskService | None = None
+        self._sequencers = WeakValueDictionary[str, Sequencer]()
+        """By the name of their service."""
         self._may_idle = may_idle
         self._clock = SteadyClock()
         self._transaction_schedule = Pace()
@@ -180,34 +186,47 @@ class Worker:
     def _support_services(self) -> dict[str, Callable[[], WorkerService]]:
         """Register the readiness checks that the roles need, and return the factories of the services behind them.
 
-        They check that Kafka answers, that no open transaction blocks a partition, and that the desk keeps up.
+        They check that Kafka answers, that no open transaction blocks a partition, and that each role keeps up.
         """
         services: dict[str, Callable[[], WorkerService]] = {}
         if self._roles:
-            reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
+            reachability = Probe(partial(why_unreachable, self._kafka), CHECK_EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
             services |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
         kafka_roles = [role for role in permissions.ROLES if role in self._roles or role in self._extra_services]
         if topics := [topic for role in kafka_roles for topic in permissions.read_by(role)]:
-            blocked_partitions = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
+            blocked_partitions = Probe(TransactionWatch(self._kafka, topics).report, CHECK_EVERY_S)
             self._health.probe("partitions", lambda: blocked_partitions.reason)
             services["transactions"] = lambda: blocked_partitions
+        if not topics:
+            return services
+
+        lag = LagProbe(self._kafka, self._health, lambda: self._registry.books, self._desks_awaited_by)
+        services["lag"] = lambda: lag
         if "desk" in self._roles:
-            lag = JournalLag(
-                self._kafka,
-                lambda: self._registry.books,
-                lambda: self._desk_service.next_offsets() if self._desk_service else {},
-                lambda reason: self._desk_service.restart(reason) if self._desk_service else None,
-            )
-            self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
+            desk_watch = DeskWatch(lambda reason: self._desk_service.restart(reason) if self._desk_service else None)
+            services["desk-watch"] = partial(Probe, partial(self._check_desk, desk_watch, lag), CHECK_EVERY_S)
+            self._health.probe("journal", self._why_desk_is_idle)
             self._health.probe("prices", lambda: self._desk_service.missing_prices() if self._desk_service else "")
-            services["lag"] = lambda: lag
         return services
 
-    def _is_spare(self) -> bool:
-        """Return whether this desk runs but has no partition, because the worker's other desks have them all."""
+    def _desks_awaited_by(self, service: str) -> Sequence[str]:
+        """Return the books for whose desks the service of this name, if it is a sequencer, holds prices back."""
+        sequencer = self._sequencers.get(service)
+        return sequencer.waits_for if sequencer else ()
+
+    def _check_desk(self, desk_watch: DeskWatch, lag: LagProbe) -> str:
+        """Restart the desk if it has stalled. Return no reason for the readiness page, which shows its lag already."""
+        next_offsets = self._desk_service.next_offsets() if self._desk_service else {}
+        desk_watch.check(self._registry.books, next_offsets, lag.lags.get("desk", {}))
+        return ""
+
+    def _why_desk_is_idle(self) -> str:
+        """Return that the desk has no partition, unless it runs and the worker's other desks may have them all."""
         desk = self._desk_service
-        return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
+        if desk is not None and (desk.next_offsets() or (self._may_idle and desk.app is not None)):
+            return ""
+        return "no journal partition is assigned"
 
     def _make_desk(self) -> DeskService:
         """Return a new desk service, and keep it for the readiness checks."""
@@ -224,7 +243,7 @@ class Worker:
         clock = self._clock
         strategies = None
         if "strategy" in self._roles:
-            strategies = AttachedStrategies(partial(PartitionLog, self._kafka, partition, clock), clock)
+            strategies = _PartitionStrategies(self._kafka, partition, clock)
         sequencer = Sequencer(
             self._kafka,
             partition,
@@ -237,6 +256,7 @@ class Worker:
             commands=self._commands,
             strategies=strategies,
         )
+        self._sequencers[f"sequencer-{partition}"] = sequencer
         if strategies is None:
             return sequencer
         return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
@@ -251,6 +271,18 @@ class Worker:
         )
 
 
+class _PartitionStrategies(AttachedStrategies):
+    """The strategies beside the sequencer of one journal partition."""
+
+    def __init__(self, kafka: Kafka, partition: int, clock: Callable[[], int]) -> None:
+        super().__init__(partial(PartitionLog, kafka, partition, clock), clock)
+        self._partition = partition
+
+    def next_offsets(self) -> NextOffsets:
+        strategies = self._strategies
+        return {(JOURNAL, self._partition): strategies.next_offset if strategies else None}
+
+
 class _WithStrategies(WorkerService):
     """A sequencer whose strategies run while it has books. They end with it, as they may have seen a failed commit."""
 
@@ -261,6 +293,9 @@ class _WithStrategies(WorkerService):
         self._name = name
         self._health = health
         self._supervise = partial(supervise, KafkaLog(kafka).why_failed, health, name, lambda: strategies)
+
+    def next_offsets(self) -> NextOffsets:
+        return self._sequencer.next_offsets()
 
     def turns(self) -> Turns:
         """Run the sequencer's turns, and start the strategies' thread once the partition has books."""

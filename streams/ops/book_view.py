@@ -7,9 +7,11 @@ A view has two sources. The desk's *progress report* (`JournalProcessed`) sums u
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
+from typing import Literal
 
 import msgspec
 
+from quorum.agents.breakers.strategy import SILENT_BREAKER
 from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.ledger.money import add, subtract, total
 from quorum.projection.projection import EquityPoint, Projection
@@ -37,6 +39,7 @@ MAX_ORDER_WAIT_NS = 10 * NS_PER_S
 """How long the user's own executor or the simulated one may leave an order unanswered before that is reported."""
 CHECK_EXECUTOR_ADVICE = "read its log, and check the position at the venue"
 UNANSWERED_ORDER_TEXT = f"has not answered an order; {CHECK_EXECUTOR_ADVICE}"
+LateRole = Literal["sequencer", "desk", "strategy", "executor"]
 
 
 class _Instrument(msgspec.Struct):
@@ -58,6 +61,28 @@ class _Settings(msgspec.Struct):
     venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
     accounts: dict[str, AccountKind] = {}
+
+
+class BookBacklog(msgspec.Struct, frozen=True, kw_only=True):
+    """What waits for a book's sequencer and for its desk. The defaults stand for a log that is not watched for that."""
+
+    unread_inputs: dict[str, int] = {}
+    """By topic, the offsets that the sequencer has not read. They include the records of other books."""
+    inputs_age_s: float = 0.0
+    """For how long the oldest of them is known to have waited."""
+    are_inputs_late: bool = False
+    is_desk_late: bool = False
+    slow_desks: tuple[str, ...] = ()
+    """The books of the same journal partition for whose desks the sequencer holds prices back."""
+
+    @property
+    def late_roles(self) -> list[LateRole]:
+        """Return the roles that cause a backlog of inputs, or add to it; none if the inputs are not late."""
+        if not self.are_inputs_late:
+            return []
+        if self.slow_desks:
+            return ["desk"]
+        return ["sequencer", "desk"] if self.is_desk_late else ["sequencer"]
 
 
 class BookView(msgspec.Struct, kw_only=True):
@@ -111,6 +136,7 @@ class BookView(msgspec.Struct, kw_only=True):
     """The last record of the book's journal."""
     journal_written_at: int = 0
     """When the last record of the book's journal partition was written."""
+    backlog: BookBacklog = BookBacklog()
     desk_time: int = 0
     """The desk's time: when the last record that it has processed was observed."""
     confirmation_ids: set[str] = set()
@@ -210,7 +236,7 @@ class BookView(msgspec.Struct, kw_only=True):
         `with_mismatches=False` leaves out executors that report a mismatch with their account.
         `with_entry_bans=False` leaves out those whose problem blocks only entries.
         """
-        unanswered_ns = self.desk_time - self.unanswered_since if self.unanswered_since else 0
+        unanswered_ns = self._unanswered_ns
 
         # The user's own executor trades any account that Quorum's does not. It may also have taken the orders of a book
         # without accounts, which would otherwise trade on paper. Any real executor of such a book is the user's.
@@ -233,16 +259,26 @@ class BookView(msgspec.Struct, kw_only=True):
 
         yield from self._quorum_executor_problems(now, with_mismatches=with_mismatches, with_entry_bans=with_entry_bans)
 
+    @property
+    def _unanswered_ns(self) -> int:
+        """Return for how long an order has had no answer, by the desk's time; 0 if all have one."""
+        return self.desk_time - self.unanswered_since if self.unanswered_since else 0
+
+    def _is_executor_silent(self, venue: str, now: int) -> bool:
+        """Return whether Quorum's executor at a venue has sent no report lately."""
+        report = self.executors.get(venue)
+        return report is None or now - report.observed_at > MAX_EXECUTOR_SILENCE_NS
+
     def _quorum_executor_problems(
         self, now: int, *, with_mismatches: bool = True, with_entry_bans: bool = True
     ) -> Iterator[str]:
         """Yield a message for each venue at which Quorum's executor is silent or reports a problem."""
         for venue in self.quorum_executor_venues:
-            report = self.executors.get(venue)
-            if report is None or now - report.observed_at > MAX_EXECUTOR_SILENCE_NS:
+            if self._is_executor_silent(venue, now):
                 yield f"no executor reports from {venue}; run `quorum ops worker executor BOOK.yaml --venue {venue}`"
                 continue
 
+            report = self.executors[venue]
             is_omitted_mismatch = report.has_difference and not with_mismatches
             is_omitted_entry_ban = report.only_bans_entries and not with_entry_bans
             if report.problem and not (is_omitted_mismatch or is_omitted_entry_ban):
@@ -441,16 +477,37 @@ class BookView(msgspec.Struct, kw_only=True):
         if projected_status in ("retired", "stopped"):
             return projected_status
 
-        # Clock events come every second. If the desk's time is old although it has no backlog, nobody writes them.
+        # Clock events come every second. If the desk's time is old although nothing has a backlog, nobody writes them.
         is_desk_time_old = now - self.desk_time > MAX_RECORD_AGE_NS
         is_journal_silent = now - self.journal_written_at > MAX_RECORD_AGE_NS
-        if self.is_down or is_journal_silent or (is_desk_time_old and self.lag == 0):
+        has_backlog = self.lag != 0 or self.backlog.are_inputs_late
+        if self.is_down or is_journal_silent or (is_desk_time_old and not has_backlog):
             return "no worker"
-        if is_desk_time_old:
+        if is_desk_time_old or self.backlog.are_inputs_late:
             return "behind"
         if any(self.venue_problems(now)):
             return "no venue"
         return self._state_checked_against_desk(timeline_status or projected_status)
+
+    def late_roles(self, state: State, now: int) -> list[LateRole]:
+        """Return the roles that are missing or cannot keep up, given the book's `state` at `now`.
+
+        A strategy and an executor answer through the sequencer and the desk, so they count only while those keep up.
+        """
+        if state in ("retired", "stopped") or self.is_down:
+            return []
+        if state == "no worker":
+            return ["sequencer"]
+        if state == "behind":
+            return self.backlog.late_roles or ["desk"]
+
+        roles: list[LateRole] = []
+        if SILENT_BREAKER in self.halts:
+            roles.append("strategy")
+        is_executor_silent = any(self._is_executor_silent(venue, now) for venue in self.quorum_executor_venues)
+        if state == "no venue" and (is_executor_silent or self._unanswered_ns > MAX_ORDER_WAIT_NS):
+            roles.append("executor")
+        return roles
 
     def _state_checked_against_desk(self, projected_status: Status) -> State:
         """Return the status that the events show, corrected by the desk's progress report and the prices' age."""

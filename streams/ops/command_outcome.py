@@ -63,7 +63,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     watch_error: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
     blocked_reason: str = ""
-    """What keeps sequencers from reading the command, and the remedy."""
+    """What keeps sequencers from reading the command, such as a backlog, and the remedy."""
 
     def with_decisions(self, command: Command, decisions: Iterable[Event]) -> CommandOutcome:
         """Return this outcome with the risk decisions on a manual trade or a confirmation added.

@@ -330,6 +330,9 @@ class Watcher(ABC):
         """Leave out the topics that do not exist, and return the sentence that names them. Call it before entering."""
         return ""
 
+    def watch_backlogs(self) -> None:  # noqa: B027 - optional
+        """Follow the log until it shows whether unread inputs are late. Call it before showing a status only once."""
+
     @abstractmethod
     def __enter__(self) -> Self:
         """Read the newest records. Raises LogError if they cannot be read."""

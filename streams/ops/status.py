@@ -13,6 +13,7 @@ from quorum.projection.state import MONEY_WORDS, BookState, Money, State, Workin
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import HALTING, BreakerTripped
 from quorum.schemas.events.operations import BookValue
+from quorum.streams.transports.kafka.backlog import describe_input_backlog
 
 if TYPE_CHECKING:  # they load numpy, without which the web server starts sooner
     from quorum.streams.ops.book_view import BookView
@@ -97,6 +98,10 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     """False if the positions shown may not be the desk's, as after a loss of `portfolio`."""
     lag: int | None
     """Number of journal records that the desk has not processed."""
+    unread_inputs: dict[str, int]
+    """By input topic on Kafka, the number of offsets that the book's sequencer has not read, if there are any."""
+    late_roles: list[Literal["sequencer", "desk", "strategy", "executor"]]
+    """The roles that are missing or cannot keep up."""
     manual: tuple[str, ...]
     """Instruments that the strategy leaves alone because of a manual trade; at most 20."""
     locked: tuple[str, ...]
@@ -170,6 +175,8 @@ def status_of(view: BookView, now: int, timeline_state: BookState | None = None)
         holdings=_positions_with_stops(view, orders, now),
         positions_known=are_positions_known,
         lag=view.lag,
+        unread_inputs=view.backlog.unread_inputs,
+        late_roles=view.late_roles(state, now),
         manual=view.manually_traded_instruments,
         locked=view.instruments_awaiting_new_signal,
     )
@@ -327,16 +334,31 @@ def _why_out_of_order(view: BookView, state: State, now: int) -> str:
         reason = f"restore {', '.join(sorted(view.missing_topics))} before you start any worker"
     elif state == "no worker":
         reason = _why_no_worker(view, now)
-    elif state == "behind" and view.lag is None:
-        reason = "no desk has read its journal recently; start one, or wait until it catches up"
     elif state == "behind":
-        reason = f"the desk is {age_text(now - view.desk_time)} and {view.lag:,} records behind, or not running"
+        reason = _why_behind(view, now)
     else:
         reason = "; ".join(view.venue_problems(now))
 
     # These states take precedence over "paused" and "killed", so the reason has to mention such a command.
     operator_action = "killed" if view.commanded_status == "closing" else view.commanded_status
     return f"{reason}; an operator has {operator_action} it" if operator_action else reason
+
+
+def _why_behind(view: BookView, now: int) -> str:
+    """Return which of a book's sequencer and desk is behind, and by how much."""
+    backlog = view.backlog
+    if not backlog.are_inputs_late:
+        return _describe_desk_lag(view, now)
+
+    reason = describe_input_backlog(backlog.unread_inputs, backlog.slow_desks)
+    return f"{reason}; {_describe_desk_lag(view, now)}" if backlog.is_desk_late else reason
+
+
+def _describe_desk_lag(view: BookView, now: int) -> str:
+    """Return how far a book's desk is behind its journal."""
+    if view.lag is None:
+        return "no desk has read its journal recently; start one, or wait until it catches up"
+    return f"the desk is {age_text(now - view.desk_time)} and {view.lag:,} records behind, or not running"
 
 
 def _describe_halt(trips: Iterable[BreakerTripped], alert_by_breaker: Mapping[str, str]) -> str:

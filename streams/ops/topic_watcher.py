@@ -31,6 +31,7 @@ from quorum.schemas.topics import (
     TOPIC_OF,
     TOPICS,
 )
+from quorum.streams.ops.backlog_watch import BacklogWatch
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, TimelineFollower
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
 from quorum.streams.transports.kafka.blocked_partitions import (
@@ -59,6 +60,7 @@ The minimum gives an idle book some history, and the maximum limits the loading 
 """
 JOURNAL_TAIL_OFFSETS = 8
 """Number of offsets to search for a journal partition's newest record, because transactions leave markers."""
+BACKLOG_POLL_S = 0.2
 MAX_CLOCK_SKEW_MS = 60_000
 """Maximum difference between the clocks of desk and executor, in ms."""
 _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
@@ -75,12 +77,13 @@ class KafkaWatcher(Watcher):
     def __init__(self, kafka: Kafka, offset_counts: Mapping[str, int] | None = None) -> None:
         """Prepare to read the topics in `offset_counts`, which says how many recent offsets of each partition to read.
 
-        Without it, all topics of a full overview are read, and open transactions that block them are reported.
+        Without it, all topics of a full overview are read, and their backlogs and open transactions are reported.
         """
         super().__init__(offset_counts)
         self._kafka = kafka
         self._reader = _reader(kafka)
         self._transactions = TransactionWatch(kafka, _TRADING_TOPICS) if offset_counts is None else None
+        self._backlogs = BacklogWatch(kafka) if offset_counts is None else None
         self._journal_end_offsets = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
 
     def skip_missing_topics(self) -> str:
@@ -119,11 +122,18 @@ class KafkaWatcher(Watcher):
                 self._apply_message(message)
 
         self._read_journal_ends()
+        self._refresh_backlogs()
         _show_blocked_partitions(self.overview, blocked)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._reader.close()
+        if self._backlogs:
+            self._backlogs.close()
+
+    def watch_backlogs(self) -> None:
+        while self._backlogs and self._backlogs.needs_longer_look(self.overview.books, time.time_ns()):
+            self.follow(BACKLOG_POLL_S)
 
     def _plan_reading(self, bounds: Mapping[PartitionId, tuple[int, int]]) -> dict[PartitionId, int]:
         """Return the offset from which to read each partition, given its first and end offsets in `bounds`.
@@ -187,6 +197,12 @@ class KafkaWatcher(Watcher):
         for message in _merge_by_write_time(self._reader.gather(seconds, 10_000)):
             self._apply_message(message)
         self._read_journal_ends()
+        self._refresh_backlogs()
+
+    def _refresh_backlogs(self) -> None:
+        """Give each book's view its backlog, if this watcher measures those."""
+        if self._backlogs:
+            self._backlogs.refresh(self.overview.books)
 
     def _blocked_partitions(self) -> list[BlockedPartition]:
         """Return the partitions that an open Kafka transaction blocks; none if this watcher does not check that."""
@@ -221,9 +237,17 @@ class KafkaWatcher(Watcher):
         # A sequencer's checkpoint has the last `seq` of every book in its partition.
         with _reader(self._kafka) as reader:
             for message in chain.from_iterable(reader.read_to_end(tail_offsets)):
-                checkpoint = checkpoint_of(message)
-                if checkpoint is not None:
-                    self.overview.record_journal_ends(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+                _record_checkpoint(message, self.overview, self._backlogs)
+
+
+def _record_checkpoint(message: Message, overview: Overview, backlogs: BacklogWatch | None) -> None:
+    """Take note of how far a sequencer has written and read, according to a message of the journal."""
+    checkpoint = checkpoint_of(message)
+    if checkpoint is None:
+        return
+    overview.record_journal_ends(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+    if backlogs:
+        backlogs.on_checkpoint(message.partition() or 0, message.offset() or 0, checkpoint)
 
 
 def _show_blocked_partitions(overview: Overview, blocked: Sequence[BlockedPartition]) -> None:
@@ -261,12 +285,16 @@ class KafkaFollower(TimelineFollower):
         self._kafka = kafka
         self._reader = _reader(kafka)
         self._transactions = TransactionWatch(kafka, _TRADING_TOPICS)
+        self._backlogs = BacklogWatch(kafka)
 
     def close(self) -> None:
         self._reader.close()
+        self._backlogs.close()
 
     def poll(self) -> list[Message]:
-        """Return the messages that arrive within `POLL_S`, after updating each book's notice of blocked partitions."""
+        """Return the messages that arrive within `POLL_S`, after updating the books' backlogs and blockages."""
+        if self._backlogs.is_due:
+            self._backlogs.refresh(self.overview.books)
         _show_blocked_partitions(self.overview, self._transactions.refresh_blocked())
         return self._reader.gather(POLL_S, 1_000)
 
@@ -304,8 +332,7 @@ class KafkaFollower(TimelineFollower):
             topic = self._reader.topic_of(message)
             if topic == JOURNAL:
                 self._on_journal_records(journal_records_of(message))
-                if checkpoint := checkpoint_of(message):
-                    self.overview.record_journal_ends(checkpoint.seqs, _written_at_ms(message) * NS_PER_MS)
+                _record_checkpoint(message, self.overview, self._backlogs)
                 continue
 
             # An event on another topic than that of its type is not legitimate.

@@ -15,7 +15,7 @@ from typing import Self
 from quorum.runtime.crashes import note_crash
 from quorum.runtime.garbage_collection import tune_garbage_collector
 from quorum.schemas.errors import OutageError, QuorumError, UnprotectedError
-from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 
 Turns = Generator[float]
 Explain = Callable[[str, BaseException], str]
@@ -37,6 +37,10 @@ class WorkerService(ABC):
 
         The generator is closed when the service has to stop, so it stops only between two turns.
         """
+
+    def next_offsets(self) -> NextOffsets:
+        """Return where this service reads next on Kafka, from which its lag is measured. Any thread may call this."""
+        return {}
 
     def run(self, stopping: threading.Event) -> None:
         """Work until `stopping` is set or the work is done. Raises what a turn raises."""
@@ -140,6 +144,7 @@ def supervise(
 
     def work() -> None:
         service = build_service()
+        health.follow_offsets(name, service.next_offsets)  # it outlasts a failure, during which the lag grows
         health.running(name)
         service.run(stopping)
 

@@ -14,15 +14,15 @@ pytestmark = pytest.mark.nightly
 
 STALLING = """
 from pathlib import Path
-from quorum.streams.transports.kafka import lag
+from quorum.streams.hosting import desk_watch
 from quorum.streams.transports.kafka.faust import fetching
 
-consumers, usual_s = [], lag.STALLED_S
+consumers, usual_s = [], desk_watch.STALLED_S
 
 class Stalling(fetching._FetchThread):
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
-        lag.STALLED_S = usual_s  # a slow start is not a stall
+        desk_watch.STALLED_S = usual_s  # a slow start is not a stall
 
     # Once the file exists, the first consumer returns no more records.
     async def getmany(self, *arguments, **options):
@@ -30,7 +30,7 @@ class Stalling(fetching._FetchThread):
             consumers.append(self)
         records = await super().getmany(*arguments, **options)
         if self is consumers[0] and Path({file!r}).exists():
-            lag.STALLED_S = 3.0
+            desk_watch.STALLED_S = 3.0
             return {{}}
         return records
 

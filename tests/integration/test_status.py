@@ -19,9 +19,11 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
+from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.transports.kafka.admin import delete_topics
-from quorum.streams.transports.kafka.lag import JournalLag, bounds_of
+from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.lag_probe import LagProbe
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum
@@ -163,12 +165,16 @@ def test_malformed_input_records_do_not_hide_a_book(kafka: Kafka) -> None:
 
 
 def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
-    processed: dict[int, int | None] = {}
+    processed: dict[tuple[str, int], int | None] = {}
     running = [BOOK]
-    lag = JournalLag(kafka, lambda: running, lambda: processed)
-    assert lag.reason() == "the journal's end offsets are unknown"
-    lag.measure()
-    assert lag.reason() == "no journal partition is assigned"
+    health = Health("w")
+    health.follow_offsets("desk", processed.copy)
+    probe = LagProbe(kafka, health, lambda: running)
+
+    def measured_reason() -> str:
+        probe.measure()
+        return health.state()[1].get("lag", "")
+
     with sequencing(kafka):
         pass
     publisher = KafkaPublisher(kafka)
@@ -178,36 +184,18 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
             publisher.send(pause(number))
             publisher.confirm()
             wait_for(lambda: sequencer.journaled_count > entries)  # noqa: B023 - called immediately
-    processed[PARTITION] = None
-    lag.measure()
-    assert lag.reason().startswith(f"journal partition {PARTITION} is ")
-    processed[PARTITION] = decide(kafka).next_offset
-    lag.measure()
-    assert lag.reason() == ""
-    assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is not None
+    processed[JOURNAL, PARTITION] = None
+    assert measured_reason().startswith("desk is catching up after its start, with ")
+    processed[JOURNAL, PARTITION] = decide(kafka).next_offset
+    assert measured_reason() == ""
+    assert REGISTRY.get_sample_value("quorum_desk_lag_offsets", {"partition": str(PARTITION)}) in (0, 1, 2)
     processed.clear()
-    lag.measure()
-    assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is None
-    processed[PARTITION] = None  # as after a restart, before the first record
-    lag.measure()
-    assert lag.reason().startswith(f"journal partition {PARTITION} is ")
+    assert measured_reason() == ""
+    assert REGISTRY.get_sample_value("quorum_desk_lag_offsets", {"partition": str(PARTITION)}) is None
+    processed[JOURNAL, PARTITION] = None  # as after a restart, before the first record
+    assert measured_reason().startswith("desk is catching up after its start, with ")
     running.clear()  # retired: no more records
-    lag.measure()
-    assert lag.reason() == ""
-
-
-@pytest.mark.nightly
-def test_removes_the_gauges_of_a_retired_book(kafka: Kafka) -> None:
-    with sequencing(kafka):
-        pass
-    processed = {PARTITION: decide(kafka).next_offset}
-    running = [BOOK]
-    lag = JournalLag(kafka, lambda: running, lambda: processed)
-    lag.measure()
-    assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is not None
-    running.clear()
-    lag.measure()
-    assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is None
+    assert measured_reason() == ""
 
 
 @pytest.mark.nightly

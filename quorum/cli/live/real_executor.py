@@ -50,7 +50,8 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
             return
         create_topics(kafka)
         if await_rights(kafka, ["venue"], health, stopping):
-            VenueExecutor(kafka, book, name, venue, health, clock, secret).run(stopping)
+            with process.measuring_lag():
+                VenueExecutor(kafka, book, name, venue, health, clock, secret).run(stopping)
 
 
 def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:

@@ -59,6 +59,8 @@ def status(
         watchers = [each.watcher() for each in logs]
         missing = "".join(watcher.skip_missing_topics() for watcher in watchers)
         watchers = list(map(stack.enter_context, watchers))
+        for watcher in watchers:
+            watcher.watch_backlogs()
 
         @lru_cache(1)
         def hazards(_minute: float = 0) -> list[str]:

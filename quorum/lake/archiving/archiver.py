@@ -81,6 +81,15 @@ class Archiver(WorkerService):
         self._held_bytes = 0
         self._reported_at = self._committed_at = 0.0
 
+    def next_offsets(self) -> dict[PartitionId, int | None]:
+        """Return how far each partition has been read. A record counts as read while it waits for its segment."""
+        return {
+            (archiver.topic, archiver.partition): max(archiver.done, archiver.reached, archiver.end)
+            if archiver.position
+            else None
+            for archiver in self._archivers.copy().values()
+        }
+
     def turns(self) -> Turns:
         """Copy the records of the assigned partitions to the lake, until stopped.
 

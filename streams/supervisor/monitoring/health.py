@@ -2,7 +2,7 @@
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Literal
 
 import msgspec
@@ -19,6 +19,8 @@ LONGEST_PAUSE_S = 15.0
 LONGEST_STREAK = 16
 """Maximum number of restarts in a row that are counted. By then the pause has reached its maximum."""
 State = Literal["starting", "running", "restarting", "waiting"]
+NextOffsets = Mapping[tuple[str, int], int | None]
+"""The next offset that a service reads, by topic and partition; None until it knows where it continues."""
 _BEGAN = time.time() - time.monotonic()
 
 
@@ -68,6 +70,7 @@ class Health:
         self._clock = clock
         self._services: dict[str, ServiceStatus] = {}
         self._probes: dict[str, Callable[[], str]] = {}
+        self._offset_readers: dict[str, Callable[[], NextOffsets]] = {}
         self._page_fields: dict[str, Callable[[], object]] = {}
         self._child_state_readers: dict[str, ReadChildState] = {}
         self._lock = threading.Lock()
@@ -112,6 +115,18 @@ class Health:
         """Remove a service that ended normally, because its work is done elsewhere now."""
         with self._lock:
             self._services.pop(service, None)
+            self._offset_readers.pop(service, None)
+
+    def follow_offsets(self, service: str, next_offsets: Callable[[], NextOffsets]) -> None:
+        """Measure a service's lag from what `next_offsets` returns, until it is `gone`. That must not block."""
+        with self._lock:
+            self._offset_readers[service] = next_offsets
+
+    def next_offsets(self) -> dict[str, NextOffsets]:
+        """Return where each service of this process reads next."""
+        with self._lock:
+            offset_readers = dict(self._offset_readers)
+        return {service: next_offsets() for service, next_offsets in offset_readers.items()}
 
     def probe(self, name: str, reason: Callable[[], str]) -> None:
         """Call `reason` for each readiness check. It returns why the worker is not ready, or nothing.

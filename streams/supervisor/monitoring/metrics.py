@@ -54,6 +54,9 @@ DESK_EVENTS = Total("quorum_desk_events", "Events published by the desk.", ["boo
 DESK_SEQ = Gauge("quorum_desk_seq", "Last journal record processed.", ["book"])
 DESK_TIME = Gauge("quorum_desk_entry_time_seconds", "Time of the last entry processed.", ["book"])
 DESK_LAG = Gauge("quorum_desk_lag_offsets", "Journal offsets not yet processed.", ["partition"])
+LAG = Gauge("quorum_lag_offsets", "Offsets that a part of the worker has not read.", ["part", "topic"])
+LAG_S = Gauge("quorum_lag_seconds", "How long a part's oldest unread record is known to have waited.", ["part"])
+HELD_BACK = Gauge("quorum_desk_holds_back_prices", "1 while the sequencer waits for the book's desk.", ["book"])
 STOPPED = Gauge("quorum_book_stopped", "1 if an agent failed and the book stopped.", ["book"])
 FAILURES = Total("quorum_agent_failures", "Failures of agents.", ["book", "agent"])
 ALERTS = Total("quorum_alerts", "Alerts raised.", ["book", "severity"])
@@ -156,14 +159,37 @@ class SequencerMeter:
             topic, _, _ = dead_letter.position.partition("/")  # it is "topic/partition/offset"
             REFUSED.labels(topic, reason_class(dead_letter.reason)).inc()
 
-    def lags(self, lags: Iterable[tuple[str, int, int]]) -> None:
-        """Update the lag of input partitions, each given as topic, partition and number of offsets."""
-        for topic, partition, lag in lags:
-            SEQUENCER_LAG.labels(self._partition, topic, str(partition)).set(lag)
 
-    def forget(self) -> None:
-        """Remove the gauges of a journal partition that has left this worker."""
-        remove_series(SEQUENCER_LAG, {self._partition})
+class LagMeter:
+    """The gauges of lag. Each measurement replaces all series of the one before."""
+
+    def __init__(self) -> None:
+        self._next_series: dict[tuple[prometheus.Gauge, tuple[str, ...]], float] = {}
+        self._published_series = set(self._next_series)
+
+    def add(self, service: str, lags: Mapping[tuple[str, int], int], age_s: float, slow_desks: Iterable[str]) -> None:
+        """Add a service's unread offsets by topic and partition, their age, and the books whose desks it waits for."""
+        series = self._next_series
+        role, _, journal = service.partition("-")  # as in "sequencer-3"
+        if lags:
+            series[LAG_S, (service,)] = age_s
+        for (topic, partition), lag in lags.items():
+            series[LAG, (service, topic)] = series.get((LAG, (service, topic)), 0) + lag
+            if role == "sequencer":
+                series[SEQUENCER_LAG, (journal, topic, str(partition))] = lag
+            elif role == "desk":
+                series[DESK_LAG, (str(partition),)] = lag
+        for book in slow_desks:
+            series[HELD_BACK, (book,)] = 1
+
+    def publish(self) -> None:
+        """Show the series that were added since the last call, and remove all others."""
+        for (gauge, labels), value in self._next_series.items():
+            gauge.labels(*labels).set(value)
+        for gauge, labels in self._published_series - self._next_series.keys():
+            gauge.remove(*labels)
+        self._published_series = set(self._next_series)
+        self._next_series = {}
 
 
 class BookInGauges(Protocol):
@@ -191,9 +217,7 @@ _SHOWN_GAUGES: dict[str, BookGauges] = {}
 class DeskMeter:
     """Metrics of one partition's desk. Events that are sent again after a restart update gauges but not counters."""
 
-    def __init__(self, partition: int) -> None:
-        """`partition` is the number of the journal partition."""
-        self._partition = str(partition)
+    def __init__(self) -> None:
         self._unsent_counts: Counter[tuple[prometheus.Counter, str, tuple[str, ...]]] = Counter()
         self._unsent_orders: list[tuple[str, int]] = []
 
@@ -228,20 +252,14 @@ class DeskMeter:
         for runner in runners:
             show_book(runner)
 
-    def lag(self, offsets: int) -> None:
-        """Set the number of journal offsets that are not processed yet."""
-        DESK_LAG.labels(self._partition).set(offsets)
-
-    def forget(self, books: Iterable[str]) -> None:
+    @staticmethod
+    def forget(books: Iterable[str]) -> None:
         """Remove the gauges of books that have left this worker."""
         names = set(books)
         for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, PRICE_TIME, STALE, OPENS, POSITION, BREAKER, STATE, STOP):
             remove_series(gauge, names)
         for name in names:
             _SHOWN_GAUGES.pop(name, None)
-
-        # The whole partition may have left. If it still has books here, the next measurement sets its lag again.
-        remove_series(DESK_LAG, {self._partition})
 
     def _forget_unsent(self) -> None:
         """Forget the events and orders that were to be counted once they are delivered."""

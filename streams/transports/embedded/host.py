@@ -240,7 +240,7 @@ class EmbeddedRunner(WorkerService):
         self.inbox = event_log.inbox or InputQueue()
         event_log.inbox = self.inbox
         self._sequencer_meter = metrics.SequencerMeter(0)
-        self._desk_meter = metrics.DeskMeter(0)
+        self._desk_meter = metrics.DeskMeter()
 
     def turns(self) -> Turns:
         """Recover from the log, then journal and process inputs until stopped or until the book is retired.

@@ -10,15 +10,14 @@ from contextlib import suppress
 from logging import getLogger
 from typing import NamedTuple
 
-from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
+from confluent_kafka import IsolationLevel, KafkaException
 from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.topics import CONTROL, PAPER_FILLS
 from quorum.streams.supervisor.monitoring.metrics import BLOCKED
 from quorum.streams.transports.kafka.cluster import Cluster
-from quorum.streams.transports.kafka.failover import offset_in_answer
-from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.lag import QUICK_TIMEOUT_S, answered_offsets, bounds_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId
 
@@ -30,7 +29,6 @@ CONFIRM_S = 1.0
 
 The producer chooses that timestamp, so it may be wrong.
 """
-TIMEOUT_S = 2.0
 MAX_NAMED_PARTITIONS = 3
 COMMANDS_PARTITION = (CONTROL, 0)
 log = getLogger("quorum.transactions")
@@ -125,7 +123,7 @@ class TransactionWatch:
     def _find_blocked(self, cluster: Cluster) -> list[BlockedPartition]:
         """Return the partitions in which a transaction has been open for `BLOCKED_S`, and remember the younger ones."""
         partition_ids: list[PartitionId] = []
-        for topic, description in cluster.describe(self._topics, TIMEOUT_S).items():
+        for topic, description in cluster.describe(self._topics, QUICK_TIMEOUT_S).items():
             with suppress(KafkaException):  # the topic's readers report that
                 partition_ids += [(topic, partition) for partition in range(len(description.result().partitions))]
 
@@ -186,10 +184,4 @@ class TransactionWatch:
         With `since_ms`, return instead its first offset written since that time, or -1 if there is none.
         """
         spec = OffsetSpec.for_timestamp(since_ms) if since_ms else OffsetSpec.latest()  # type: ignore[no-untyped-call]
-        specs = {TopicPartition(self._kafka.name(topic), partition): spec for topic, partition in partition_ids}
-        answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=TIMEOUT_S) if specs else {}
-        offsets = {}
-        for query, answer in answers.items():
-            with suppress(KafkaException):
-                offsets[query.topic.removeprefix(self._kafka.namespace), query.partition] = offset_in_answer(answer)
-        return offsets
+        return answered_offsets(self._kafka, cluster, partition_ids, spec, level)

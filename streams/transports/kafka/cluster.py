@@ -118,6 +118,11 @@ class Cluster:
             answer = request()
         return answer
 
+    def drop_errors(self) -> None:
+        """Forget the connection errors so far, which would pile up in a client that lives long."""
+        self.admin.poll(0)
+        self._client_errors.clear()
+
     def why_login_refused(self) -> str:
         """Return why the cluster has refused this client's login or TLS, and which setting to correct; empty if not."""
         self.admin.poll(0)  # delivers the client's pending errors

@@ -1,35 +1,23 @@
-"""First and end offsets of partitions, and how far this worker's desks are behind the journal.
+"""Asks Kafka for the first and end offsets of partitions. Unless stated, an end is that of the committed records."""
 
-End offsets are those of committed records. Every transaction leaves a marker that takes an offset, so an idle desk is
-one offset behind.
-"""
-
-import time
-from collections.abc import Callable, Iterable, Mapping
-from logging import getLogger
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 
 from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
-from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.streams.supervisor.monitoring.metrics import DeskMeter
-from quorum.streams.supervisor.restart_loop import Turns, WorkerService
+from quorum.schemas.topics import BOOKS
 from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster, missing_topics_message
 from quorum.streams.transports.kafka.failover import offset_in_answer
 from quorum.streams.transports.kafka.permissions import Right, missing_rights_message
-from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import GROWABLE_TOPICS, PARTITIONS_OF, PartitionId
 
 TIMEOUT_S = 10.0
-EVERY_S = 5.0
-"""Seconds between requests for offsets."""
-CAUGHT_UP_OFFSETS = 20
-"""Maximum lag in offsets of a ready desk. An idle journal grows by one record, or two offsets, a second."""
-STALLED_S = 30.0
-"""Seconds without progress, although the journal has more records, after which a desk counts as stalled."""
-log = getLogger("quorum.lag")
+PROBE_TIMEOUT_S = 5.0
+QUICK_TIMEOUT_S = 2.0
+"""Seconds to wait for offsets that are asked for again soon."""
 
 
 def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEOUT_S) -> list[PartitionId]:
@@ -112,107 +100,54 @@ def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:
     This tells within seconds what a consumer or a producer would not report for 30 s.
     """
     try:
-        bounds_of(kafka, [(topic, 0) for topic in topics], EVERY_S)
+        bounds_of(kafka, [(topic, 0) for topic in topics], PROBE_TIMEOUT_S)
     except KafkaError as error:
         return str(error)
     return ""
 
 
-class JournalLag(WorkerService):
-    """Measures how far this worker's desks are behind the journal. Any thread may call `reason`."""
+def answered_offsets(
+    kafka: Kafka,
+    cluster: Cluster,
+    partition_ids: Iterable[PartitionId],
+    spec: OffsetSpec,
+    level: IsolationLevel = IsolationLevel.READ_COMMITTED,
+) -> dict[PartitionId, int]:
+    """Return the offset that `spec` names in each partition, from one request. Those that fail are left out."""
+    specs = {TopicPartition(kafka.name(topic), partition): spec for topic, partition in partition_ids}
+    answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=QUICK_TIMEOUT_S) if specs else {}
+    offsets = {}
+    for query, answer in answers.items():
+        with suppress(KafkaException):
+            offsets[query.topic.removeprefix(kafka.namespace), query.partition] = offset_in_answer(answer)
+    return offsets
 
-    def __init__(
-        self,
-        kafka: Kafka,
-        running: Callable[[], Iterable[Book]],
-        offsets: Callable[[], Mapping[int, int | None]],
-        on_stall: Callable[[str], None] = lambda _: None,
-    ) -> None:
-        """Create the check; it sends no request yet.
 
-        `offsets` returns the next offset to process of each journal partition assigned to this worker, or None before
-        its first record. `running` returns the books that run on the cluster. `on_stall` is called with the reason if a
-        desk has stalled.
-        """
+class OffsetLookup:
+    """Asks for offsets again and again over one connection. Partitions that do not answer are left out."""
+
+    def __init__(self, kafka: Kafka) -> None:
         self._kafka = kafka
-        self._running_books = running
-        self._next_offsets = offsets
-        self._on_stall = on_stall
-        self._lags: dict[int, int] | None = None
-        """The lag of each assigned partition, in offsets; None while Kafka does not answer."""
-        self._lagging_offsets: dict[int, int | None] = {}
-        """Next offset of each partition that is behind."""
-        self._no_progress_since = 0.0
-        """The monotonic time at which `_lagging_offsets` last changed."""
-        self._exported_books: dict[int, set[str]] = {}
-        """Books whose gauges this worker exports, by partition."""
+        self._cluster: Cluster | None = None
 
-    def turns(self) -> Turns:
-        """Measure every few seconds, even if the cluster does not answer for a while."""
-        while True:
-            try:
-                self.measure()
-            except KafkaError as error:
-                self._lags = None
-                log.warning("the journal's end offsets are unknown", extra={"error": str(error)})
-            yield EVERY_S
+    def starts(self, partition_ids: Collection[PartitionId]) -> dict[PartitionId, int]:
+        """Return each partition's first available offset."""
+        return self._ask(partition_ids, OffsetSpec.earliest())  # type: ignore[no-untyped-call]
 
-    def measure(self) -> None:
-        """Measure the lag of this worker's journal partitions, update its gauges, and report a stall.
+    def ends(self, partition_ids: Collection[PartitionId]) -> dict[PartitionId, int]:
+        """Return the offset after each partition's committed records."""
+        return self._ask(partition_ids, OffsetSpec.latest())  # type: ignore[no-untyped-call]
 
-        Raises KafkaError.
-        """
-        next_offsets = self._next_offsets()
-        books_by_partition: dict[int, set[str]] = {partition: set() for partition in next_offsets}
-        for book in self._running_books():
-            partition = partition_of(book.name)
-            if partition in books_by_partition:
-                books_by_partition[partition].add(book.name)
+    def _ask(self, partition_ids: Collection[PartitionId], spec: OffsetSpec) -> dict[PartitionId, int]:
+        if not partition_ids:
+            return {}
+        self._cluster = self._cluster or Cluster(self._kafka)
+        offsets = answered_offsets(self._kafka, self._cluster, sorted(partition_ids), spec)
+        self._cluster.drop_errors()
+        if len(offsets) < len(partition_ids):  # the client would keep asking a leader that has been replaced
+            self.close()
+        return offsets
 
-        # The gauges of a book that has retired or moved to another worker would keep their last values for ever.
-        for partition, exported_books in self._exported_books.items():
-            if departed_books := exported_books - books_by_partition.get(partition, set()):
-                DeskMeter(partition).forget(departed_books)
-        self._exported_books = books_by_partition
-
-        # A partition without a running book gets no more records. After a restart its desk receives none, so its offset
-        # remains unknown and nothing may wait for it.
-        active = [partition for partition in next_offsets if books_by_partition[partition]]
-        bounds = bounds_of(self._kafka, [(JOURNAL, partition) for partition in active]) if active else {}
-
-        lags = dict.fromkeys(next_offsets, 0)
-        for partition in active:
-            start, end = bounds[JOURNAL, partition]
-            next_offset = next_offsets[partition]
-            lags[partition] = max(0, end - (start if next_offset is None else next_offset))
-            DeskMeter(partition).lag(lags[partition])
-        self._lags = lags
-        self._report_stall(next_offsets, lags)
-
-    def _report_stall(self, next_offsets: Mapping[int, int | None], lags: Mapping[int, int]) -> None:
-        """Call `on_stall` if the desk is behind, and none of its lagging partitions has advanced for `STALLED_S`.
-
-        Progress on any of them counts, because one partition may wait long while the desk works off another's backlog.
-        """
-        lagging_offsets = {
-            partition: next_offsets[partition] for partition, lag in lags.items() if lag > CAUGHT_UP_OFFSETS
-        }
-        now = time.monotonic()
-        if not lagging_offsets or lagging_offsets != self._lagging_offsets:
-            self._lagging_offsets = lagging_offsets
-            self._no_progress_since = now
-        elif now - self._no_progress_since > STALLED_S:
-            self._lagging_offsets = {}  # so the next report takes another `STALLED_S`
-            partitions = ", ".join(map(str, sorted(lagging_offsets)))
-            self._on_stall(f"no progress on journal partition {partitions} for {now - self._no_progress_since:.0f} s")
-
-    def reason(self) -> str:
-        """Return why the desks are not ready; empty if they have caught up with all partitions."""
-        if self._lags is None:
-            return "the journal's end offsets are unknown"
-        if not self._lags:
-            return "no journal partition is assigned"
-        large_lags = {partition: lag for partition, lag in self._lags.items() if lag > CAUGHT_UP_OFFSETS}
-        return "; ".join(
-            f"journal partition {partition} is {lag:,} offsets behind" for partition, lag in sorted(large_lags.items())
-        )
+    def close(self) -> None:
+        """Disconnect. The next request connects again."""
+        self._cluster = None

@@ -54,7 +54,7 @@ class SequencerCheckpoint(msgspec.Struct, frozen=True):
     has_shut_down: bool = False
     """Whether the sequencer wrote this record as it stopped. Without one, its successor reports a crash."""
     waits_for: list[str] = []
-    """The books whose desk is so far behind that the sequencer holds prices back."""
+    """The books whose desk was so far behind that the sequencer has held prices back since its last checkpoint."""
 
     def by_partition(self) -> dict[PartitionId, int]:
         """Return the next offset to read in each input partition."""

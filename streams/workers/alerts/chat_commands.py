@@ -125,6 +125,7 @@ class ChatCommands:
     def _status_replies(self, books: Collection[Book]) -> list[ChatReply]:
         """Return one reply for each book, with its equity, positions and stops."""
         with self._log.watcher() as watcher:
+            watcher.watch_backlogs()
             views = [watcher.overview.books[book.name] for book in books]
             return [ChatReply("\n".join(status_of(view, time.time_ns()).lines())) for view in views]
 

@@ -96,6 +96,11 @@ class ConditionWatch:
                 history.popleft()
 
     @property
+    def views(self) -> Mapping[str, BookView]:
+        """What is known of each book, by name."""
+        return self._overview.books
+
+    @property
     def has_paper_book(self) -> bool:
         """Whether the simulated exchange executes the orders of a book that is not retired."""
         return any(view.money_kind == "paper" for view in self._overview.sorted_views())
@@ -185,7 +190,7 @@ def _is_in_use(book: Book, instrument: Instrument, now: int) -> bool:
 
 
 def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[OpenProblem]:
-    """Yield a problem if the book's sequencer or desk has fallen silent.
+    """Yield a problem if the book's sequencer or desk has fallen silent, or cannot keep up.
 
     `is_stopped` says that the desk is known to have failed, which has an alert of its own.
     """
@@ -193,7 +198,17 @@ def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[
     if now - view.journal_written_at > MAX_RECORD_AGE_NS:
         text = "no sequencer writes the book's journal, so nothing is decided and commands wait"
         yield OpenProblem(f"{book}/sequencer", "worker", "critical", text, book)
-    elif view.journal_written_at - view.desk_time > MAX_RECORD_AGE_NS and not is_stopped:
+        return
+
+    # Behind a late sequencer, the desk's time is old through no fault of the desk.
+    late_roles = view.backlog.late_roles
+    if not late_roles and view.journal_written_at - view.desk_time > MAX_RECORD_AGE_NS:
+        late_roles = ["desk"]
+
+    if "sequencer" in late_roles:
+        text = "the book's sequencer cannot keep up with its inputs, so prices and exits are late"
+        yield OpenProblem(f"{book}/sequencer", "worker", "critical", text, book)
+    if "desk" in late_roles and not is_stopped:
         text = "the book's desk is missing or behind the journal, so exits and commands are late"
         yield OpenProblem(f"{book}/desk", "worker", "critical", text, book)
 

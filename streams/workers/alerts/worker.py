@@ -18,6 +18,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.ops.backlog_watch import BacklogWatch
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka import topic_check
 from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch, blocked_partitions_message
@@ -27,7 +28,7 @@ from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import Reader, read_partition
-from quorum.streams.transports.kafka.records import read_trusted
+from quorum.streams.transports.kafka.records import checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import explain_unsafe_settings
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
@@ -71,6 +72,9 @@ class Alerter(Alerting):
         super().__init__(KafkaLog(kafka), dispatch)
         self._kafka = kafka
         self._transactions = TransactionWatch(kafka, (topic.name for topic in TOPICS))
+        self._backlogs = BacklogWatch(kafka)
+        self._newest_frames: dict[int, Message] = {}
+        """By journal partition, the newest message since the backlogs were last measured."""
         self._roles_once_running: set[str] = set()
         self._lake_problems: list[OpenProblem] = []
         self._next_lake_check_s = 0.0
@@ -94,7 +98,17 @@ class Alerter(Alerting):
             while True:
                 for message in reader.gather(POLL_S, 10_000):
                     self._on_record(reader.topic_of(message), message, outbox)
+                if self._backlogs.is_due:
+                    self._measure_backlogs()
                 yield reader.at_end.issuperset(_READ_PARTITIONS)
+
+    def _measure_backlogs(self) -> None:
+        """Find out which sequencers and desks are late, from the newest checkpoint of each journal partition."""
+        while self._newest_frames:
+            number, message = self._newest_frames.popitem()
+            if checkpoint := checkpoint_of(message):
+                self._backlogs.on_checkpoint(number, message.offset() or 0, checkpoint)
+        self._backlogs.refresh(self._conditions.views)
 
     def _transport_problems(self, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
         """Yield Kafka's problems: roles without workers, a late archiver, unsafe topics and blocked partitions."""
@@ -145,6 +159,7 @@ class Alerter(Alerting):
         if topic == JOURNAL:
             _, written_at_ms = message.timestamp()
             self._conditions.on_journal(message.value() or b"", written_at_ms * NS_PER_MS)
+            self._newest_frames[message.partition() or 0] = message
         elif event := read_trusted(message, Event):
             partition_key = f"{topic}/{message.partition()}"
             offset = message.offset() or 0

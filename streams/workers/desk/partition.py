@@ -76,7 +76,7 @@ class DeskPartition:
         self._rounds_to_skip: dict[str, int] = {}
         """The number of rounds of snapshots that each book still skips, because its state is large."""
 
-        self.meter = DeskMeter(number)
+        self.meter = DeskMeter()
         self.books_without_prices: dict[str, BookValue] = {}
         """The value of each book that lacks the prices that it needs most, for the health page."""
         self._logged_failures: set[str] = set()

@@ -5,7 +5,7 @@ that opens the id therefore finds everything that its predecessor may still send
 """
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -35,6 +35,7 @@ from quorum.streams.transports.kafka.reading import (
 from quorum.streams.transports.kafka.records import heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
+from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.executor.request_copies import RequestBackups, recover
 from quorum.streams.workers.executor.signatures import Signer, without_reported_forgeries
 from quorum.streams.workers.sequencer.landmarks import Landmarks
@@ -256,6 +257,8 @@ class KafkaOrders:
         self._request_backups = backups
         self._last_request_at = past.last_request_at
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
+        self.next_offsets = self._reader.offsets
+        """The next offset of the book's partition of `orders`, which the reader keeps up to date."""
 
     def poll(self, wait_s: float) -> list[Request]:
         """Return new order and cancel requests as soon as there is one, or none after `wait_s`.
@@ -296,6 +299,8 @@ class FencedLog:
         self._history = OrderHistory(events=[], orders_end=0)
         self._request_backups = RequestBackups(venue)
         """The requests that are still to be copied to `fills`, in case topic `orders` loses them."""
+        self.next_offsets: Mapping[PartitionId, int | None] = {(ORDERS, partition_of(book)): None}
+        """Where `orders` is read next; None until the history is read. Any thread may read it."""
 
     def read(self) -> list[Event]:
         """Return the book's verified orders and fills, and report any problem with them that is new."""
@@ -311,7 +316,9 @@ class FencedLog:
 
     def new_orders(self) -> KafkaOrders:
         """Return a reader of the order and cancel requests that come after those that `read` has returned."""
-        return KafkaOrders(self._kafka, self._book, self._history, self._request_backups)
+        orders = KafkaOrders(self._kafka, self._book, self._history, self._request_backups)
+        self.next_offsets = orders.next_offsets
+        return orders
 
     def append(self, events: Sequence[Event]) -> None:
         """Commit the executor's events to `fills`. Raises KafkaException once another executor has taken over."""

@@ -1,5 +1,6 @@
 """Runs the executor of a real account on Kafka. If a second executor starts, it takes over from the first."""
 
+import threading
 from collections.abc import Iterator
 
 from quorum.agents.executor.messages import Halt
@@ -11,7 +12,7 @@ from quorum.schemas.errors import RecreatedError, ReplacedError
 from quorum.schemas.events.control import Command
 from quorum.schemas.topics import CONTROL
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_partition
 from quorum.streams.transports.kafka.records import read_trusted
@@ -80,11 +81,25 @@ class VenueExecutor(Executing):
         super().__init__(KafkaLog(kafka), book, name, venue, health, clock)
         self._kafka = kafka
         self._secret = secret
+        self._fenced_log: FencedLog | None = None
+
+    def run(self, stopping: threading.Event) -> None:
+        """Execute as `Executing.run` does, and have the lag in the topic `orders` measured meanwhile."""
+        name = f"executor of {self._book.name} at {self._venue_name}"
+        self._health.follow_offsets(name, self.next_offsets)
+        try:
+            super().run(stopping)
+        finally:
+            self._health.gone(name)
+
+    def next_offsets(self) -> NextOffsets:
+        return self._fenced_log.next_offsets if self._fenced_log else {}
 
     def _take_over(self) -> FencedLog:
         """Fence off earlier executors, and return the log to write to. Raises ReplacedError if a later one runs."""
         self._yield_to_successor()
-        return FencedLog(self._kafka, self._book.name, self._venue_name, self._secret)
+        self._fenced_log = FencedLog(self._kafka, self._book.name, self._venue_name, self._secret)
+        return self._fenced_log
 
     def _halts(self) -> KafkaHalts:
         """Return a reader of the book's pause and kill commands."""

@@ -80,6 +80,11 @@ class WindowHandler(Handler):
         """The consumer group's generation at the last assignment. Each rebalance raises it by one."""
         self._clock = SteadyClock()
 
+    def next_offset(self, partition: PartitionId) -> int | None:
+        """Return the next offset to process in a partition; None before the recovery. Any thread may call this."""
+        processor = self._processor
+        return processor.next_offsets.get(partition) if processor else None
+
     # Recover
 
     async def recover(self, assigned: set[TP], generation: int) -> Mapping[TP, int]:

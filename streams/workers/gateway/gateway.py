@@ -23,7 +23,7 @@ from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader
@@ -142,13 +142,17 @@ class KafkaGateway(WorkerService):
         """Partitions assigned to this gateway, sorted."""
         return sorted(self._assigned_partitions)
 
+    def next_offsets(self) -> NextOffsets:
+        partitions = [(REQUESTS, number) for number in self._assigned_partitions.copy()]
+        return {partition: self._reader.offsets.get(partition) for partition in partitions}
+
     def turns(self) -> Turns:
         """Answer requests. Raises KafkaException or KafkaError if the cluster fails.
 
         In a rehearsal, also raises what `ReplayGateway.answer` raises.
         """
         self._publisher = KafkaPublisher(self._kafka, self._clock)
-        self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest")
+        self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest", finds_ends=True)
         self._reader.subscribe([REQUESTS], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
         try:
             with until_stopped():

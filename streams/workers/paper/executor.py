@@ -108,6 +108,10 @@ class PaperExecutor(WorkerService):
         self.fills = 0
         """Answers produced since the start."""
 
+    def next_offsets(self) -> dict[PartitionId, int | None]:
+        """Return the next offset in the journal. The executor's other topics follow from it, and have few records."""
+        return {(JOURNAL, self._partition): self._next_offsets.get(JOURNAL)}
+
     def turns(self) -> Turns:
         """Simulate the books' orders and publish the fills until stopped, then save the accounts' snapshots.
 

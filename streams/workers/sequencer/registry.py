@@ -23,6 +23,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
+from quorum.streams.supervisor.monitoring.health import NextOffsets
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 
 POLL_S = 0.5
@@ -169,13 +170,19 @@ class ServiceForBooks(WorkerService):
         self._registry = registry
         self._needs_service = needs_service
         self._make_service = make_service
+        self._service: WorkerService | None = None
+
+    def next_offsets(self) -> NextOffsets:
+        service = self._service
+        return service.next_offsets() if service else {}
 
     def turns(self) -> Turns:
         """Run the service, passing on the pauses that it yields, and build a new one whenever its books change."""
         while True:
             running_books = self._registry.books
             served_books = list(filter(self._needs_service, running_books))
-            service_turns = self._make_service(served_books).turns() if served_books else _idle()
+            self._service = self._make_service(served_books) if served_books else None
+            service_turns = self._service.turns() if self._service else _idle()
 
             with closing(service_turns):
                 for pause_s in service_turns:

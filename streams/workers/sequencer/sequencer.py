@@ -60,6 +60,8 @@ INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 SAVE_S = 60.0
 """Maximum time between writes of the input offsets, in seconds. With a book, clock events write them each second."""
+SAVE_IN_BACKLOG_S = 2.0
+"""The same in a backlog, which has no clock events. A silent journal would look as if no sequencer ran."""
 WAIT_S = 0.5
 NEVER = 1 << 63
 log = getLogger("quorum.sequencer")
@@ -425,7 +427,8 @@ class Sequencer(WorkerService):
         # 4. Commit, and find out how long to gather inputs for the next transaction.
         # Only the commit is timed, because gathering inputs for longer saves commits but no work on records.
         began_s = time.monotonic()
-        is_checkpoint_due = began_s > self._written_s + SAVE_S
+        has_backlog = inputs.is_behind or bool(self.waits_for)
+        is_checkpoint_due = began_s > self._written_s + (SAVE_IN_BACKLOG_S if has_backlog else SAVE_S)
         if journaled or self._dead_letters or self._alerts or is_checkpoint_due:
             self._commit(journaled)
         if busy_book_count > 0:
@@ -444,6 +447,7 @@ class Sequencer(WorkerService):
         self._desk_lead.refresh(self._journal.seqs)
         self.waits_for = self._desk_lead.slow_books
         if self.waits_for:
+            self._journal.waits_for = self.waits_for
             return inputs.poll_urgent(RECHECK_S, self._instruments)
 
         wait_s = WAIT_S
@@ -633,7 +637,6 @@ class Sequencer(WorkerService):
         """Publish the queued dead letters and alerts, and commit journal records together with the input offsets."""
         for book in self._journal.pop_books_with_lost_fills():
             self._alerts.append(loss_alert(FILLS, book, self._journal_clock()))
-        self._journal.waits_for = self.waits_for
         self._journal.write(journaled, [*self._dead_letters, *self._alerts])
         self._written_s = time.monotonic()
         if journaled and self._strategies:

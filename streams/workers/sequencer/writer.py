@@ -82,7 +82,7 @@ class Journal(JournalNumbering):
         self.has_shut_down = False
         """Whether the newest Kafka record ends its writer's work. Set it before that last `write`."""
         self.waits_for: list[str] = []
-        """The books for whose desk the sequencer holds prices back."""
+        """The books for whose desk the sequencer has held prices back since the last `write`."""
         self._landmarks: dict[str, Landmarks] = {}
         """By book, the ids of records that `fills` must still have. A missing one shows that records were lost."""
 
@@ -310,6 +310,7 @@ class Journal(JournalNumbering):
 
         topic = self._kafka.name(JOURNAL)
         checkpoint = self._checkpoint()
+        self.waits_for = []
         delivered: list[Message] = []
 
         def on_delivery(_error: object, message: Message) -> None:

@@ -354,6 +354,7 @@ class IsolatedStrategy:
         self._thread_name = f"strategy of {book}"
         self.thread = threading.Thread(target=self._run, name=self._thread_name, daemon=True)
         self._book = book
+        self._group: StrategyGroup | None = None
         self._open_log = open_log
         self._clock = clock
         self._process: StrategyProcess | None = None
@@ -393,6 +394,17 @@ class IsolatedStrategy:
         """Ask the book's strategy process to save its state and exit. Does not wait."""
         self._stopping.set()
         self._wake.set()
+
+    @property
+    def next_offset(self) -> int:
+        """The offset after the last record that the process has finished. Any thread may read it."""
+        strategy = self._group.strategies.get(self._book) if self._group else None
+        return strategy.next_offset if strategy else 0
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether committed records wait for the process."""
+        return bool(self._queued_batches) and not self._stopping.is_set()
 
     def kill(self) -> None:
         """Kill the book's strategy process without saving its state."""
@@ -445,6 +457,7 @@ class IsolatedStrategy:
 
         `group` runs only this book. This returns early if a resume calls for a new process to load the code again.
         """
+        self._group = group
         group.process((), starting=[self._book])
         self._is_up_to_date = True
 
@@ -490,6 +503,17 @@ class Strategies:
         """The strategies that run in the caller's thread. Every book begins here, until it turns out to have code."""
         self._isolated: dict[str, IsolatedStrategy] = {}
         """The strategies with a user's code, by book."""
+
+    @property
+    def next_offset(self) -> int | None:
+        """The journal offset that all strategies have reached; None before any has begun. Any thread may read it."""
+        isolated = self._isolated.copy().values()
+        if waiting_offsets := [strategy.next_offset for strategy in isolated if strategy.has_backlog]:
+            return min(waiting_offsets) or None
+
+        # Nothing waits, so a book with a lower offset has had no records since.
+        offsets = [strategy.next_offset for strategy in self.built_in.strategies.copy().values()]
+        return max([*offsets, *(strategy.next_offset for strategy in isolated)], default=0) or None
 
     def start(self, books: Iterable[str]) -> None:
         """Restore the named books' strategies from their snapshots, and run them up to the journal's end.

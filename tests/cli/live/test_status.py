@@ -81,6 +81,21 @@ def test_the_table_shows_lag_equity_positions_and_breakers_in_80_columns() -> No
         assert part in text
 
 
+@pytest.mark.parametrize(
+    ("report", "roles"),
+    [
+        ({}, []),
+        ({"halts": {"silent_strategy": "the strategy has not answered the last bar"}}, ["strategy"]),
+        ({"unanswered_since": at(19)}, ["executor"]),
+    ],
+)
+def test_json_names_a_strategy_or_an_executor_that_does_not_answer(report: dict[str, object], roles: list[str]) -> None:
+    overview = Overview()
+    overview.apply(msgspec.structs.replace(processed(20), **report))
+    overview.record_journal_ends({"b": 20}, NOW)
+    assert books(overview)[0]["late_roles"] == roles
+
+
 def test_long_names_and_large_figures_are_not_truncated_in_80_columns() -> None:
     overview = Overview()
     name = "eth-and-sol-with-a-long-name"

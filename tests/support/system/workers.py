@@ -17,9 +17,10 @@ from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.agents.decide_orders import DeskRole
 from quorum.streams.agents.run_strategies import StrategyRole
+from quorum.streams.hosting.agent_services import journal_offsets
 from quorum.streams.hosting.worker_process import ROLES, Worker
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
@@ -93,7 +94,7 @@ class Machine:
         plan = self._plan
         stopping = cast("threading.Event", self._stopping)
         kernel.note(self.name, "starts")
-        health = Health(self.name, Time(kernel).monotonic)
+        health = self.health = Health(self.name, Time(kernel).monotonic)
         name = self.name if plan.has_names else ""
 
         def archiver() -> Archiver:
@@ -155,6 +156,9 @@ class FaustLoop[Role: (DeskRole, StrategyRole)]:
             consumer.close()
         self._role.save()
 
+    def next_offsets(self) -> NextOffsets:
+        return journal_offsets(self._role.partitions, self._assigned)
+
     def _process(self, messages: list[Message]) -> None:
         fetched: dict[int, list[JournalFrame]] = {}
         for message in messages:
@@ -187,9 +191,8 @@ class DeskLoop(FaustLoop[DeskRole]):
     def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
         super().__init__(broker, DeskRole(kafka, (), clock), kafka.member("desk", name, "earliest"))
 
-    def next_offsets(self) -> dict[int, int | None]:
-        desks = self._role.partitions
-        return {n: desks[n].next_offset if n in desks else None for n in self._assigned}
+    def missing_prices(self) -> str:
+        return ""
 
     def restart(self, reason: str) -> None:
         if self._role.is_idle:

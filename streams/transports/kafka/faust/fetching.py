@@ -235,7 +235,7 @@ class FetchConsumer(Consumer):
     def verify_event_path(self, now: float, tp: TP) -> None:
         """Check nothing: Faust's check reports every partition that a worker has just received.
 
-        `streams.transports.kafka.lag` finds desks that have stalled.
+        `streams.hosting.desk_watch` finds desks that have stalled.
         """
 
     async def on_stop(self) -> None:

@@ -109,11 +109,13 @@ def test_counts_records_by_topic_and_dead_letters_by_reason() -> None:
 
 
 def test_exports_the_input_lag_until_the_sequencer_stops() -> None:
-    meter = SequencerMeter(5)
-    meter.lags([("ticks", 0, 10), ("ticks", 1, 0)])
+    meter = metrics.LagMeter()
+    meter.add("sequencer-5", {("ticks", 0): 10, ("ticks", 1): 0}, 2.0, ())
+    meter.publish()
+    assert value("quorum_lag_offsets", part="sequencer-5", topic="ticks") == 10
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="0") == 10
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="1") == 0
-    meter.forget()
+    meter.publish()
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="0") is None
 
 
@@ -121,7 +123,7 @@ def test_exports_the_input_lag_until_the_sequencer_stops() -> None:
 
 
 def test_counts_published_events_by_type_and_measures_order_latency(book: Book) -> None:
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     emitted = of(book, OrderRequested, AlertRaised, ProcessingFailed)
     meter.processed(book.name, 9, T0, emitted)
     assert value("quorum_desk_events_total", book=book.name, type="OrderRequested") is None
@@ -148,7 +150,7 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
         *of(book, decisions.TradeRejected, limit="cash"),
         *of(book, BreakerTripped, rule="drawdown", response="close"),
     ]
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     name = book.name
     meter.processed(name, 9, T0, emitted)
     meter.sent(T0)
@@ -161,7 +163,7 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
 
 
 def test_gauges_show_the_newest_values(book: Book) -> None:
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     (progress,) = of(book, JournalProcessed)
     (moved,) = of(book, PositionChanged, instrument=BTC)
     (tripped,), (reset,) = (of(book, kind, key=BTC, rule="flash_move") for kind in (BreakerTripped, BreakerReset))
@@ -177,7 +179,7 @@ def test_gauges_show_the_newest_values(book: Book) -> None:
 
 
 def test_resent_events_change_no_counter(book: Book) -> None:
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     meter.processed(book.name, 9, T0, of(book, OrderRequested, AlertRaised))
     meter.caught_up([])
     meter.sent(T0 + 10**12)
@@ -196,7 +198,7 @@ def crashed(book: Book) -> BookRunner:
 def test_exports_an_open_breaker_after_a_restart() -> None:
     book = make_book([BTC, ETH], name=f"book-{secrets.token_hex(4)}", breakers={"flash_move_pct": 2.0})
     host = crashed(book)
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     meter.caught_up([host])
     assert value("quorum_breaker_open", book=book.name, key=BTC, rule="flash_move") == 1
     assert value("quorum_book_position", book=book.name, instrument=ETH) == 0
@@ -208,12 +210,10 @@ def test_exports_an_open_breaker_after_a_restart() -> None:
 
 
 def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
-    meter = DeskMeter(6)
+    meter = DeskMeter()
     meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
     metrics.set_valuation_gauges(msgspec.structs.replace(full(JournalProcessed), book=book.name))
     metrics.set_state_and_stop_price_gauges(book.name, metrics.BookGauges("running", "real", {(BTC, "unknown"): 95.0}))
-    meter.lag(4)
-    assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])
     left = [
         sample
@@ -222,7 +222,6 @@ def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
         if metric.type == "gauge" and book.name in sample.labels.values()
     ]
     assert left == []
-    assert value("quorum_desk_lag_offsets", partition="6") is None
 
 
 # Gateway and executor
@@ -249,7 +248,7 @@ def test_counts_executor_events_by_type(book: Book) -> None:
 
 def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
     host = BookRunner(book.name, book)
-    meter = DeskMeter(0)
+    meter = DeskMeter()
     (entry,) = [msgspec.structs.replace(clock(0), book=book.name, seq=1)]
     assert isinstance(entry, ClockTicked)
     meter.processed(book.name, 1, entry.observed_at, host.feed([entry]))

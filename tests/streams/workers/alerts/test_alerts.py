@@ -43,6 +43,7 @@ from quorum.schemas.events.operations import (
 )
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.events.targets import StrategyFailed
+from quorum.streams.ops.book_view import BookBacklog
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.alerts.conditions import ConditionWatch, Incidents, OpenProblem, misrouted
 from quorum.streams.workers.alerts.delivery import Courier, Dispatch
@@ -351,6 +352,20 @@ def test_a_dead_part_is_reported_once_across_restarts_and_resolved(dead: str, ti
     world.restart()
     assert world.run(400, **{dead: False}) == []
     assert world.run(60) == [f"[resolved] {title.partition(' ')[2]}"]
+
+
+@pytest.mark.parametrize(
+    ("slow_desks", "text"), [((), "sequencer cannot keep up"), (("b",), "desk is missing or behind")]
+)
+@pytest.mark.parametrize("is_time_current", [False, True])
+def test_a_backlog_of_inputs_is_blamed_on_the_role_that_causes_it(
+    slow_desks: tuple[str, ...], text: str, *, is_time_current: bool
+) -> None:
+    world = World()
+    assert world.run(60) == []
+    world.conditions.views[world.book.name].backlog = BookBacklog(are_inputs_late=True, slow_desks=slow_desks)
+    assert world.run(60, desk=is_time_current) == ["[critical] a worker is missing"]
+    assert text in world.texts[0]
 
 
 def test_books_that_miss_a_worker_together_share_one_alert_until_the_last_has_it_back() -> None:

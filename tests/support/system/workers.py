@@ -94,7 +94,7 @@ class Machine:
         plan = self._plan
         stopping = cast("threading.Event", self._stopping)
         kernel.note(self.name, "starts")
-        health = self.health = Health(self.name, Time(kernel).monotonic)
+        health = Health(self.name, Time(kernel).monotonic)
         name = self.name if plan.has_names else ""
 
         def archiver() -> Archiver:

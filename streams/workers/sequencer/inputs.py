@@ -37,8 +37,14 @@ from quorum.streams.workers.sequencer.overtaking import (
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""
-MAX_BUFFERED_BYTES = 2_000_000
+MAX_BUFFERED_BYTES = 6_000_000
 """Buffered bytes of one partition above which it is paused. It resumes below a quarter of this."""
+CONSUMER_SETTINGS: dict[str, Any] = {
+    "reconnect_backoff_max_ms": 1_000,
+    "max_partition_fetch_bytes": 262_144,
+    "queued_max_messages_kbytes": 2_048,
+}
+"""Small fetches let the partitions take turns, so that few are paused. A pause throws away what was prefetched."""
 OVERHEAD_BYTES = 400
 """Memory that a record takes besides its value, in bytes."""
 IDLE_TIMEOUT_S = 30.0
@@ -162,9 +168,8 @@ class InputPartitions:
                 price_types=PRICE_TYPES_BY_TOPIC.get(topic, ()),
             )
 
-        settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
         start_offsets = dict(zip(self.partitions, self.next_offsets, strict=True))
-        self._reader = Reader(kafka, start_offsets, group="sequencer-inputs", finds_ends=True, **settings)
+        self._reader = Reader(kafka, start_offsets, group="sequencer-inputs", finds_ends=True, **CONSUMER_SETTINGS)
         self._consumer = self._reader.client
         self._urgent_sources = [source for source in self._sources.values() if source.topic in URGENT_TOPICS]
         self._urgent_reader = UrgentReader(kafka)

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from operator import attrgetter
 from typing import NamedTuple
 
 import msgspec
@@ -71,6 +72,11 @@ _LOWEST_PRICE_FIELD: dict[type[Event], str] = {
     OrderFilled: "price",
 }
 PRICE_TYPES_BY_TOPIC: dict[str, tuple[type[Event], ...]] = {"ticks": (TradeTicked, QuoteTicked), "bars": (BarClosed,)}
+_TICK_CONTENT = {
+    tick_type: attrgetter(*(field for field in tick_type.__struct_fields__ if field != "observed_at"))
+    for tick_type in PRICE_TYPES_BY_TOPIC["ticks"]
+}
+"""By type, a function that returns the values which a repeat shares with a tick."""
 _STOP_COMMANDS = KillSwitchPulled, BookPaused
 _UNKNOWN_CHECKSUM = 0
 _NO_BOOKS: Sequence[str] = ()
@@ -130,6 +136,15 @@ def identity_of(topic: str, book: str, event_id: str) -> str:
     if topic in FILL_TOPICS:
         return f"{FILLS}/{book}/{event_id}"
     return f"{topic}/{event_id}"
+
+
+def _content_checksum(event: Event) -> int:
+    """Return a number by which a repeat of an event can be told from another event with its id.
+
+    For a tick it is a hash that holds only within this process. That is faster, and the journal stores none for ticks.
+    """
+    content_of = _TICK_CONTENT.get(type(event))
+    return hash(content_of(event)) if content_of else checksum_of(event)
 
 
 class OrdinaryTicks(NamedTuple):
@@ -295,7 +310,7 @@ class Intake:
                 break
 
             newest_by_instrument[tick.key] = tick.occurred_at
-            accepted_checksums[identity] = checksum_of(tick)
+            accepted_checksums[identity] = _content_checksum(tick)
             identities.append(identity)
             ticks.append(tick)
         self._register_newly_accepted(identities)
@@ -339,7 +354,7 @@ class Intake:
                 self._admit_answer(event, topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
             return refusal(record, error.event_id or topic, str(error), now)
-        self._remember_accepted(identity, checksum_of(event))
+        self._remember_accepted(identity, _content_checksum(event))
 
         # A bar cannot be known before it has closed, so its sender's clock must be behind.
         if event.observed_at < event.occurred_at and type(event) is BarClosed:
@@ -444,7 +459,7 @@ class Intake:
         if earlier_checksum == _UNKNOWN_CHECKSUM:
             earlier_checksum = self._journaled_checksums.get(identity, _UNKNOWN_CHECKSUM)
 
-        if earlier_checksum in (_UNKNOWN_CHECKSUM, checksum_of(event)):
+        if earlier_checksum in (_UNKNOWN_CHECKSUM, _content_checksum(event)):
             return _refusal(event, "id", "is a duplicate of an event taken before")
         return _refusal(event, "id", "is that of another event taken before")
 

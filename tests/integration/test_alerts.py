@@ -3,20 +3,25 @@
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import yaml
+from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
 from quorum.books.files import load_book
 from quorum.connectors.alerts.message import REPEAT
+from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.store.protocol import FolderStore
 from quorum.lake.archiving import archiver, segments
+from quorum.lake.archiving.lake_group import ensure_group_name
 from quorum.lake.format.chain_elements import SegmentManifest
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoreError
@@ -24,17 +29,23 @@ from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.streams.ops.command_signing import public_key
+from quorum.streams.supervisor.monitoring.health import Health
+from quorum.streams.supervisor.restart_loop import Probe, Threads
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.consumer_groups import describe_group, lake_groups
 from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.workers.alerts import membership
 from quorum.streams.workers.alerts.chat_listener import REPEATED
+from quorum.streams.workers.alerts.worker import Alerter
 from quorum.streams.workers.gateway.budgets import alert_of
 from tests.support.cli.commands import quorum
 from tests.support.connectors.bot_api import ANN, bot_api
 from tests.support.connectors.receivers import HttpReceiver, running
 from tests.support.integration.lakes import TextPublisher, archiving
 from tests.support.integration.session import Session, settings_of
-from tests.support.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.pinned import pinned
 from tests.support.schemas.samples import sparse
 
@@ -130,6 +141,47 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     began, ended = http.bodies("/a")
     assert (began["title"], ended["resolves"]) == ("[warning] Quorum: the lake is behind", True)
     assert "records of ticks/" in began["text"]
+
+
+def test_a_lake_without_an_archiver_is_reported_while_another_has_one(kafka: Kafka, tmp_path: Path) -> None:
+    alerter = Alerter(kafka, Mock(routes=load_routes(Path(write_routes(tmp_path)))))
+    cluster = Cluster(kafka)
+    first, second = FolderStore(tmp_path / "first"), FolderStore(tmp_path / "second")
+
+    def problems() -> str:
+        return " ".join(problem.text for problem in alerter._lake_problems(cluster, {}))
+
+    with archiving(kafka, first, topics=("ticks",)):
+        with archiving(kafka, second, topics=("ticks",)):
+            wait_for(lambda: len(lake_groups(kafka, cluster)) == 2 and not problems())
+        wait_for(lambda: f"{ensure_group_name(second)} has no archiver" in problems())
+        assert ensure_group_name(first) not in problems()
+    wait_for(lambda: problems() == "the last archiver has stopped; start one")
+
+
+def test_workers_with_different_routes_are_reported(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(membership, "COMPARE_S", 0.2)
+    routes = load_routes(Path(write_routes(tmp_path)))
+    alerter = Alerter(kafka, Mock(routes=routes))
+    cluster = Cluster(kafka)
+    idle = partial(Probe, str, PATIENCE_S)
+
+    def member_count() -> int:
+        with suppress(KafkaException):  # a new broker has no coordinator yet
+            return len(describe_group(kafka, cluster, "alerts").members)
+        return 0
+
+    with Threads() as threads:
+        for name in "ab":
+            threads.run_once(name, membership.AlertsMembership(kafka, routes, idle, Health(name), ""))
+        wait_for(lambda: member_count() == 2)
+        assert not alerter._routes_problems(cluster, {})
+
+        threads.run_once("c", membership.AlertsMembership(kafka, replace(routes, loss_pct=1.0), idle, Health("c"), ""))
+        wait_for(lambda: caplog.text.count("have different routes") == 3)
+        assert [problem.kind for problem in alerter._routes_problems(cluster, {})] == ["worker"]
 
 
 @pytest.mark.nightly

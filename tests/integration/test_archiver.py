@@ -1,16 +1,21 @@
 """The lake contains every Kafka record once and unchanged, despite crashes and network faults."""
 
+import re
+import shutil
 from datetime import UTC, datetime
 from itertools import takewhile
 from pathlib import Path
 from random import Random
 
 import pytest
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from deploy.kafka.broker import free_port
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.archiving import archiver
+from quorum.lake.archiving.lake_group import GROUP_KEY, ensure_group_name
 from quorum.lake.restoring.restore import restore
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
@@ -19,9 +24,12 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.consumer_groups import describe_group, group_commits
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import unpack
+from quorum.streams.transports.kafka.wire import partitions_of, unpack
 from tests.support.faultproxy import Fault, FaultProxy
+from tests.support.health import page_at
 from tests.support.integration.kills import kill_at_random
 from tests.support.integration.lakes import (
     TextPublisher,
@@ -50,6 +58,87 @@ def test_archives_every_record_unchanged(kafka: Kafka, tmp_path: Path) -> None:
         wait_for("all is archived", lambda: not behind(kafka, str(tmp_path)))
         wait_for("it is ready", lambda: health.readyz()[0])
     assert assert_same(kafka, str(tmp_path)) > 2_500
+
+
+def working_members(kafka: Kafka, store: FolderStore) -> int:
+    """Return how many members of a lake's group have partitions."""
+    try:
+        members = describe_group(kafka, Cluster(kafka), ensure_group_name(store)).members
+    except KafkaException:  # a new broker has no coordinator yet
+        return 0
+    return sum(bool(member.assignment.topic_partitions) for member in members)
+
+
+def test_a_second_lake_takes_nothing_from_the_first(kafka: Kafka, tmp_path: Path) -> None:
+    first, second = FolderStore(tmp_path / "first"), FolderStore(tmp_path / "second")
+    with archiving(kafka, first, topics=("ticks",)), archiving(kafka, second, topics=("ticks",)):
+        wait_for("both run", lambda: working_members(kafka, first) == working_members(kafka, second) == 1)
+        TextPublisher(kafka, Random(1)).ticks(200)
+        wait_for("both have all", lambda: not behind(kafka, first.where) and not behind(kafka, second.where))
+    assert assert_same(kafka, first.where) == assert_same(kafka, second.where) == 200
+
+
+def test_archivers_of_one_lake_share_it_under_any_address_and_with_any_topics(kafka: Kafka, tmp_path: Path) -> None:
+    store = FolderStore(tmp_path / "lake")
+    (tmp_path / "lake").mkdir()
+    (tmp_path / "mount").symlink_to(tmp_path / "lake")
+    publisher = TextPublisher(kafka, Random(1))
+    with (
+        archiving(kafka, store, topics=("ticks", "news")),
+        archiving(kafka, FolderStore(tmp_path / "mount"), topics=("ticks", "journal")),
+    ):
+        wait_for("they share the partitions", lambda: working_members(kafka, store) == 2)
+        publisher.ticks(200)
+        publisher.malformed("news")
+        publisher.malformed("journal")
+        wait_for("all is archived", lambda: not behind(kafka, store.where))
+    assert assert_same(kafka, store.where) > 200
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("is_from_older_release", [False, True])
+def test_a_copy_of_a_lake_gets_a_group_of_its_own(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_from_older_release: bool
+) -> None:
+    monkeypatch.setattr(archiver, "COMMIT_S", 0.3)
+    original, copy = FolderStore(tmp_path / "original"), FolderStore(tmp_path / "copy")
+    publisher = TextPublisher(kafka, Random(1))
+    publisher.ticks(100)
+    with archiving(kafka, original, topics=("ticks",)):
+        wait_for("all is archived", lambda: not behind(kafka, original.where))
+    if is_from_older_release:
+        original.delete(GROUP_KEY)
+    shutil.copytree(original.where, copy.where)
+
+    with archiving(kafka, original, topics=("ticks",)), archiving(kafka, copy, topics=("ticks",)):
+        wait_for("nothing tells them apart yet", lambda: working_members(kafka, original) == 2)
+        publisher.ticks(100)
+        wait_for("both have all", lambda: not behind(kafka, original.where) and not behind(kafka, copy.where))
+        assert ensure_group_name(original) != ensure_group_name(copy)
+        wait_for("it commits", lambda: bool(group_commits(kafka, ensure_group_name(copy), partitions_of(["ticks"]))))
+    assert assert_same(kafka, original.where) == assert_same(kafka, copy.where) == 200
+
+
+def test_a_clean_stop_writes_what_was_read(kafka: Kafka, tmp_path: Path) -> None:
+    publisher = TextPublisher(kafka, Random(1))
+    publisher.ticks(200)
+    publisher.malformed("journal")
+    lake = tmp_path / "lake"
+    port = free_port()
+    worker = start_archiver(kafka, str(lake), tmp_path / "log", "--every", "600", "--metrics-port", str(port))
+
+    def has_read() -> bool:
+        ages = re.findall(r"unarchived_age_seconds\{.*\} (\S+)", page_at(f"http://127.0.0.1:{port}/metrics").text)
+        return sum(float(age) > 0 for age in ages) == 2
+
+    try:
+        wait_for("both topics are read", has_read)
+        worker.terminate()
+        assert worker.wait(PATIENCE_S) == 0
+    finally:
+        worker.kill()
+        worker.wait()
+    assert assert_same(kafka, str(lake)) > 200
 
 
 @pytest.mark.nightly

@@ -18,6 +18,7 @@ from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.settings import Kafka
@@ -26,7 +27,7 @@ from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.sequencer.writer import transactional_id
 from tests.support.integration.commits import wait_for_commits
 from tests.support.lake.lakes import fill, frame, segments, tick
-from tests.support.patience import PATIENCE_S
+from tests.support.patience import PATIENCE_S, wait_for
 
 SEGMENT = 25
 PLACES = [("ticks", 3), ("journal", 1), ("control", 0)]
@@ -223,6 +224,38 @@ def test_refuses_to_restore_over_other_records(
         restore(target, store)
     assert [record.value for record in held(target, "ticks", 3)] == [b"mine"]
     assert held(target, "journal", 1) == []
+
+
+def test_says_how_to_restore_a_topic_that_retention_has_emptied(
+    archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]],
+) -> None:
+    kafka, store, records = archived
+    _, end = bounds_of(kafka, [("journal", 1)])["journal", 1]
+
+    trim(kafka, "ticks", 3, 10)
+    with pytest.raises(KafkaError, match=r"retention has deleted .*ticks without the first records"):
+        restore(kafka, store, ["ticks"])
+
+    # Ticks are meant to expire, so nobody is told to delete them along with the journal.
+    trim(kafka, "journal", 1, 10)
+    with pytest.raises(KafkaError, match=r"left \S+journal without the first .*back, stop all .* --topic journal \("):
+        restore(kafka, store)
+
+    trim(kafka, "journal", 1, end)
+    with pytest.raises(KafkaError, match=r"retention has deleted .*journal empty.*delete the topic and repeat"):
+        restore(kafka, store, ["journal"])
+
+    producer = Producer(kafka.producer())
+    producer.produce(kafka.name("journal"), partition=2, value=b"of another book")
+    assert not producer.flush(PATIENCE_S)
+    with pytest.raises(KafkaError, match=r"lacks the newest records of journal/2, so archive those first"):
+        restore(kafka, store, ["journal"])
+
+    cluster = Cluster(kafka)
+    cluster.admin.delete_topics([kafka.name("journal")])[kafka.name("journal")].result()
+    wait_for(lambda: kafka.name("journal") not in cluster.partition_counts())
+    restore(kafka, store, ["journal"])
+    assert held(kafka, "journal", 1) == records["journal", 1]
 
 
 @pytest.mark.nightly

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from quorum.connectors.store.protocol import Store
 from quorum.lake.format.chain_elements import SegmentManifest
-from quorum.lake.format.layout import Fields, RawColumns
+from quorum.lake.format.layout import BINARY_COLUMNS, Fields, RawColumns
 from quorum.lake.format.manifests import ManifestChain
 from quorum.lake.restoring.restore import has_records
 from quorum.schemas.errors import RecreatedError, StoreError
@@ -22,10 +22,10 @@ from quorum.streams.transports.kafka.cluster import topic_ids
 from quorum.streams.transports.kafka.settings import Kafka
 
 SEGMENT_ROWS = 131_072
-SEGMENT_BYTES = 32 << 20
-"""Size of the values in a segment."""
-RECORD_BYTES = 150
-"""Estimated memory of a tick's record, not counting its value."""
+SEGMENT_BYTES = 8 << 20
+"""Size of the values in a segment. Encoding them takes several times as much memory."""
+RECORD_BYTES = 50
+"""Memory of a buffered record, not counting its key, headers and value."""
 LOOSE_ROWS = 8_192
 """Number of new records that become one table. A table's memory is freed when all its records are archived."""
 COMPARED_ROWS = 64
@@ -110,7 +110,7 @@ class PartitionArchiver:
         self._tables = [left] if len(left) else []
         self.rows = len(left)
         self.oldest_ms = left["timestamp_ms"][0].as_py() if len(left) else None
-        freed = RECORD_BYTES * len(dropped) + int(_sizes(dropped).sum())
+        freed = RECORD_BYTES * len(dropped) + sum(int(_sizes(dropped[name]).sum()) for name in BINARY_COLUMNS)
         self.held_bytes -= freed
         return freed
 
@@ -122,15 +122,15 @@ class PartitionArchiver:
             return max(self.reached, self.end) >= self.planned
         if not self.rows:
             return False
-        values_bytes = self.held_bytes - RECORD_BYTES * self.rows
-        return self.rows >= SEGMENT_ROWS or values_bytes >= SEGMENT_BYTES or now - self.since >= every_s
+        data_bytes = self.held_bytes - RECORD_BYTES * self.rows
+        return self.rows >= SEGMENT_ROWS or data_bytes >= SEGMENT_BYTES or now - self.since >= every_s
 
     def segment(self) -> tuple[int, pa.Table]:
         """Return the next segment: the offset after it, and the `raw_table` of its records."""
         if self.planned:
             return self.planned, _before(self._table(), self.planned)
         candidates = self._table().slice(0, SEGMENT_ROWS)
-        records = candidates.slice(0, int(np.searchsorted(_sizes(candidates).cumsum(), SEGMENT_BYTES)) + 1)
+        records = candidates.slice(0, int(np.searchsorted(_sizes(candidates["value"]).cumsum(), SEGMENT_BYTES)) + 1)
         return records["offset"][-1].as_py() + 1, records
 
     def _move_loose(self) -> None:
@@ -211,6 +211,6 @@ def _before(records: pa.Table, offset: int) -> pa.Table:
     return records.slice(0, int(np.searchsorted(records["offset"].to_numpy(), offset)))
 
 
-def _sizes(records: pa.Table) -> npt.NDArray[np.int64]:
-    """Return the size of each record's value."""
-    return np.asarray(pc.binary_length(records["value"]).fill_null(0), np.int64)
+def _sizes(column: pa.ChunkedArray) -> npt.NDArray[np.int64]:
+    """Return the size of each item of a binary column."""
+    return np.asarray(pc.binary_length(column).fill_null(0), np.int64)

@@ -36,6 +36,7 @@ RECORD_COLUMNS = pa.schema(
 """Columns that follow an event's own. `nulls` is 1 if the record's key is null, and 2 if its value is. The last three
 columns are null if they can be derived from the event.
 """
+BINARY_COLUMNS = ("record_key", "headers", "value")
 NULL_KEY = 1
 NULL_VALUE = 2
 _TIMESTAMPS = (EARLIEST_NS // NS_PER_MS, LATEST_NS // NS_PER_MS - 1)
@@ -157,7 +158,7 @@ class RawColumns:
         self._data: list[list[bytes]] = [[] for _ in range(3)]
 
     def extend(self, records: Fields) -> int:
-        """Append Kafka records, and return the total size of their values in bytes."""
+        """Append Kafka records, and return the total size of their keys, headers and values in bytes."""
         columns: list[Sequence[Any]] = [*records]
         for place, data in enumerate(self._data, 3):
             column = columns[place]
@@ -170,7 +171,7 @@ class RawColumns:
         for numbers, column in zip(self._numbers, columns, strict=True):
             numbers.extend(pack(f"{len(column)}q", *column))
         self.rows += len(records.offsets)
-        return len(self._data[-1][-1])
+        return sum(len(data[-1]) for data in self._data)
 
     def table(self, partition: int) -> pa.Table:
         """Return the `raw_table` of the records. It shares their memory, so no more can be added."""
@@ -197,7 +198,7 @@ def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
 
 def raw_records(table: pa.Table) -> list[KafkaRecord]:
     """Convert an Arrow table from `raw_table` back to Kafka records."""
-    names = ("offset", "timestamp_ms", "timestamp_type", "record_key", "headers", "value")
+    names = ("offset", "timestamp_ms", "timestamp_type", *BINARY_COLUMNS)
     return list(map(KafkaRecord, *(values_of(table[name]) for name in names)))
 
 

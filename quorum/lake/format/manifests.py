@@ -30,8 +30,13 @@ class ManifestChain:
         self._partition = partition
         self._folder = chain_folder(topic, partition)
         self._newest: SegmentManifest | None = None
-        self.previous = ""
+        self.head: ChainHead | None = None
+        """Key and digest of the newest manifest, if there is one. Any thread may read it."""
+
+    @property
+    def previous(self) -> str:
         """SHA-256 of the newest manifest; empty if there is none."""
+        return self.head.sha256 if self.head else ""
 
     @property
     def _next(self) -> int | None:
@@ -55,7 +60,7 @@ class ManifestChain:
         is missing or different.
         """
         self._newest = None
-        self.previous = ""
+        self.head = None
         head_key = f"{self._folder}head"
         data = self._store.get(head_key)
         newest = ""
@@ -120,7 +125,7 @@ class ManifestChain:
         if not self._store.create(key, data) and self._store.get(key) != data:
             raise StoreError(f"{self._store.where}/{key}: contains a different segment; {_RIVAL}")
         self._newest = manifest
-        self.previous = digest_of(data)
+        self.head = ChainHead(key, digest_of(data))
         self._close(key, self._key(first, "plan"))
         return manifest
 
@@ -147,7 +152,7 @@ class ManifestChain:
             raise StoreError(
                 f"{self._store.where}/{key}: is missing, although the head names it; run `quorum ops lake verify`"
             )
-        self.previous = digest_of(data)
+        self.head = ChainHead(key, digest_of(data))
         if sha256 and self.previous != sha256:
             raise StoreError(f"{self._store.where}/{key}: does not match the head; run `quorum ops lake verify`")
         self._newest = read_link(self._store, key, data, SegmentManifest)

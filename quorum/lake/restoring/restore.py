@@ -7,7 +7,7 @@ and nothing is written after records that are not the lake's. Of the saved state
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import takewhile
@@ -30,12 +30,12 @@ from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, Book
 from quorum.schemas.topics import BOOKS, FILLS, JOURNAL, TOPICS
 from quorum.streams.transports.kafka.admin import add_partitions, create_topics, disable_retention, trim
 from quorum.streams.transports.kafka.cluster import Cluster
-from quorum.streams.transports.kafka.lag import bounds_of
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import newest_progress, read_partition
 from quorum.streams.transports.kafka.records import headers_in, heads_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId
 from quorum.streams.transports.raw_records import RecordHead, read_head
 from quorum.streams.workers.sequencer.writer import PRODUCERS, transactional_id
 
@@ -48,6 +48,7 @@ SWITCH_S = 0.0001
 _REQUEST = re.compile(b"BookChangeRequested|BookRetirementRequested")
 _ANSWERS = {kind.__name__ for kind in (BookChanged, BookChangeRefused, BookRetired)}
 _COMPACTED = {topic.name for topic in TOPICS if topic.compacted}
+_PERMANENT = {topic.name for topic in TOPICS if topic.retention_days < 0}
 CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
@@ -108,8 +109,8 @@ def restore(
 
     with _short_turns(), threads(THREADS) as pool:
         existing = list(pool.map(partial(_count_existing, kafka, store), chains, ranges))
-        if occupied := [(chains[index], reached[index]) for index, count in enumerate(existing) if count is None]:
-            raise KafkaError(_why_occupied(kafka, store, occupied))
+        if occupied := [chain for chain, count in zip(chains, existing, strict=True) if count is None]:
+            raise KafkaError(_why_occupied(kafka, store, occupied, bounds, topics))
         disable_retention(kafka, sorted({chain.topic for chain in chains}))
         try:
             books = [index for index, chain in enumerate(chains) if chain.topic == BOOKS]
@@ -201,6 +202,8 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
     low, high = bounds
     if not high:
         return 0
+    if _has_lost_start(store, chain, low):
+        return None
     archived = takewhile(
         lambda each: each.offset < high, (each for batch in records_in(store, chain) for each in batch)
     )
@@ -214,19 +217,78 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
     return count if is_sparse or next(archived, None) is None else None
 
 
-def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition, int]]) -> str:
-    """Return what to do about these partitions, each with its end. Nobody should delete a topic that has survived."""
-    if survived := {chain.topic for chain, high in occupied if has_survived(kafka, store, chain, high)}:
+def _has_lost_start(store: Store, chain: Partition, low: int) -> bool:
+    """Return whether the lake has a record before `low`, the first offset that is left on Kafka."""
+    return any(batch[0].offset < low for batch in records_in(store, chain, end=low) if batch)
+
+
+def _why_occupied(
+    kafka: Kafka,
+    store: Store,
+    occupied: Sequence[Partition],
+    bounds: Mapping[PartitionId, tuple[int, int]],
+    named_topics: Sequence[str],
+) -> str:
+    """Return what to do about partitions that cannot be restored. Nobody should delete a topic that has survived."""
+    expired, survived, different = set[str](), set[str](), set[str]()
+    for chain in occupied:
+        low, high = bounds[chain.topic, chain.partition]
+        if low < high and not has_survived(kafka, store, chain, high):
+            different.add(chain.topic)
+        elif _has_lost_start(store, chain, low):
+            expired.add(chain.topic)
+        else:
+            survived.add(chain.topic)
+
+    # Ticks and the like are meant to expire. They count as lost only if they are asked for, or nothing else is amiss.
+    if lost := expired.intersection(named_topics or _PERMANENT):
+        return _why_expired(kafka, store, lost)
+    if not survived and not different:
+        return _why_expired(kafka, store, expired)
+    if survived or expired:
         return (
-            f"nothing was restored, because Kafka still has {', '.join(sorted(survived))} up to the lake's end, and"
-            " deleting them would lose anything newer; name only the lost topics with --topic"
+            f"nothing was restored, because Kafka still has {', '.join(sorted(survived | expired))} up to the lake's"
+            " end, and deleting them would lose anything newer; name only the lost topics with --topic"
         )
-    names = ", ".join(sorted({kafka.name(chain.topic) for chain, _ in occupied}))
-    first = f"let sequencers read all of {FILLS}, then " if any(chain.topic == FILLS for chain, _ in occupied) else ""
     return (
-        f"nothing was restored, because the records in {names} differ from the lake's, as if a worker ran after the"
-        f" loss; {first}stop all workers, delete these topics and repeat the command"
-        " (docs/runbook.md#lost-topic), or restore into another --namespace"
+        f"nothing was restored, because the records in {_names(kafka, different)} differ from the lake's, as if a"
+        f" worker ran after the loss; {_how_to_delete(different)} (docs/runbook.md#lost-topic), or restore into another"
+        " --namespace"
+    )
+
+
+def _why_expired(kafka: Kafka, store: Store, topics: Collection[str]) -> str:
+    """Return how to restore topics whose first records, or all, retention has deleted, and what that would lose."""
+    bounds = bounds_of(kafka, current_partitions(kafka, topics))
+    state = "empty" if all(low == high for low, high in bounds.values()) else "without the first records"
+
+    # Deleting a topic also deletes its other partitions, which may have more than the lake.
+    unarchived = []
+    for (topic, partition), (low, high) in sorted(bounds.items()):
+        links = read_settled(store, topic, partition, []).links
+        start = max(low, links[-1].manifest.next) if links else low
+        if start < high and any(True for _ in read_partition(kafka, topic, partition, start, high)):
+            unarchived.append(f"{topic}/{partition}")
+    caution = ""
+    if unarchived:
+        caution = f" the lake lacks the newest records of {', '.join(unarchived)}, so archive those first; then"
+
+    options = " ".join(f"--topic {topic}" for topic in sorted(topics))
+    return (
+        f"nothing was restored, because retention has deleted records and left {_names(kafka, topics)} {state}, and"
+        f" Kafka cannot write before a topic's end; to get them back,{caution} {_how_to_delete(topics)} with {options}"
+        " (docs/runbook.md#the-restore-refuses). To restore other topics, name only those with --topic"
+    )
+
+
+def _names(kafka: Kafka, topics: Collection[str]) -> str:
+    return ", ".join(sorted(map(kafka.name, topics)))
+
+
+def _how_to_delete(topics: Collection[str]) -> str:
+    first = f"let sequencers read all of {FILLS}, then " if FILLS in topics else ""
+    return (
+        f"{first}stop all workers, delete {'these topics' if len(topics) > 1 else 'the topic'} and repeat the command"
     )
 
 

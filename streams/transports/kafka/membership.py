@@ -37,11 +37,13 @@ class Membership(WorkerService):
         health: Health,
         worker: str = "",
         is_needed: Callable[[int], bool] = lambda _: True,
+        client_id: str = "rdkafka",
     ) -> None:
         """Create the membership; `run` joins the group.
 
         `make_service` returns a partition's service, which starts as soon as `is_needed` is true of the partition.
-        With a fixed `worker` name, this worker keeps its partitions across a restart.
+        With a fixed `worker` name, this worker keeps its partitions across a restart. `client_id` is what the
+        other members can see of it.
         """
         self._kafka = kafka
         self._group = group
@@ -50,12 +52,15 @@ class Membership(WorkerService):
         self._worker_name = worker
         self._health = health
         self._is_needed = is_needed
+        self._client_id = client_id
         self._threads = Threads()
         self._waiting_partitions: set[int] = set()
 
     def turns(self) -> Turns:
         """Join the consumer group, and run one service per assigned partition. End them all before leaving."""
-        consumer = Reader(self._kafka, group=self._group, member=self._worker_name, reset="latest").client
+        consumer = Reader(
+            self._kafka, group=self._group, member=self._worker_name, reset="latest", client_id=self._client_id
+        ).client
         topics = [self._kafka.name(self._topic)]
         consumer.subscribe(topics, on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)
         with closing(consumer), self._threads:

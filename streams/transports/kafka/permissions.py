@@ -24,6 +24,8 @@ TRANSACTION = ResourceType.TRANSACTIONAL_ID
 SHARED_GROUPS = ("reader", "registry", "watcher")
 """Groups without members. A client must name a group to read at all, and needs only the right to describe it."""
 ARCHIVER_GROUP = "archiver"
+"""The group of a lake that was begun before 0.6.0. Each later lake has one whose name begins with the prefix."""
+LAKE_GROUP_PREFIX = "archiver-"
 GROUPS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer", "sequencer-inputs", "sequencer-commands"),
     "desk": ("desk",),
@@ -31,7 +33,7 @@ GROUPS: dict[Role, tuple[str, ...]] = {
     "external": ("external-",),
     "gateway": ("gateway",),
     "executor": ("executor", "executor-inputs"),
-    "archiver": (ARCHIVER_GROUP,),
+    "archiver": (ARCHIVER_GROUP, LAKE_GROUP_PREFIX),
     "alerts": ("alerts",),
     "bars": ("bars-positions",),
     "sentiment": ("sentiment-positions", "sentiment-comprehend"),
@@ -39,8 +41,8 @@ GROUPS: dict[Role, tuple[str, ...]] = {
     "operator": ("operator",),
 }
 """Consumer groups by role. A name that ends with a hyphen is a prefix, here and below."""
-WATCHED_GROUPS = ("gateway", "executor", ARCHIVER_GROUP)
-"""Groups that the alerts worker describes, to notice that their last member is gone."""
+WATCHED_GROUPS = ("gateway", "executor")
+"""Groups that the alerts worker describes, besides the archivers', to notice that their last member is gone."""
 TRANSACTIONS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer-",),
     "gateway": ("model-calls-",),
@@ -95,7 +97,7 @@ def rights_of(role: Role) -> list[Right]:
     rights += (Right(GROUP, name, AclOperation.READ) for name in GROUPS.get(role, ()))
     rights += (Right(GROUP, name, AclOperation.DESCRIBE) for name in SHARED_GROUPS)
     if role == "alerts":
-        rights += (Right(GROUP, name, AclOperation.DESCRIBE) for name in WATCHED_GROUPS)
+        rights += (Right(GROUP, name, AclOperation.DESCRIBE) for name in (*WATCHED_GROUPS, *GROUPS["archiver"]))
 
     rights += (Right(TRANSACTION, name, AclOperation.WRITE) for name in TRANSACTIONS.get(role, ()))
     return rights

@@ -161,7 +161,7 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         tls_files = {
             "ssl.ca.location": self.ca_file,
             "ssl.certificate.location": self.certificate_file,
-            "ssl.key.location": self.key_file,
+            "ssl.key.location": self.key_file or self.certificate_file,  # one file may hold both, as for aiokafka
         }
         config |= {name: path for name, path in tls_files.items() if path}
 

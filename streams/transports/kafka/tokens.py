@@ -98,11 +98,14 @@ def oauth_token(url: str, client_id: str, secret: str, scope: str) -> BearerToke
     """Fetch a token with the grant `client_credentials`. Raises KafkaError."""
     try:
         from authlib.integrations.requests_client import OAuth2Session, OAuthError  # noqa: PLC0415 - optional
+
+        from quorum.streams.transports.kafka.oauth_tls import PrivateCaAdapter  # noqa: PLC0415 - needs requests
     except ImportError:
         raise KafkaError(not_installed("authlib")) from None
     requested_at = time.time()
     try:
         with OAuth2Session(client_id, secret, scope=scope or None) as session:
+            session.mount("https://", PrivateCaAdapter())
             answer = session.fetch_token(url, grant_type="client_credentials", timeout=TIMEOUT_S, allow_redirects=False)
         value = msgspec.convert(answer["access_token"], str)
         return BearerToken(value, requested_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))

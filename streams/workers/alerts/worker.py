@@ -11,7 +11,8 @@ from logging import getLogger
 from operator import attrgetter
 from zlib import crc32
 
-from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, KafkaException, Message
+from confluent_kafka import ConsumerGroupState, KafkaException, Message
+from confluent_kafka.admin import ConsumerGroupDescription
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
@@ -22,9 +23,9 @@ from quorum.streams.ops.backlog_watch import BacklogWatch
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka import topic_check
 from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch, blocked_partitions_message
-from quorum.streams.transports.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
+from quorum.streams.transports.kafka.cluster import Cluster
+from quorum.streams.transports.kafka.consumer_groups import describe_group, group_commits, lake_groups
 from quorum.streams.transports.kafka.lag import bounds_of, why_unreachable
-from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import Reader, read_partition
@@ -32,7 +33,7 @@ from quorum.streams.transports.kafka.records import checkpoint_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import explain_unsafe_settings
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId, partitions_of
 from quorum.streams.workers.alerts.alerting import (
     EQUITY_LOOKBACK_NS,
     FIRST_SCAN_NS,
@@ -46,18 +47,20 @@ from quorum.streams.workers.alerts.alerting import (
 )
 from quorum.streams.workers.alerts.conditions import OpenProblem
 from quorum.streams.workers.alerts.delivery import Dispatch
+from quorum.streams.workers.alerts.membership import DIFFERENT_ROUTES, AlertsMembership, have_different_routes
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox
 
 LAKE_S = 30.0
 _READ_PARTITIONS = partitions_of(WATCHED_TOPICS)
 LAKE_INCIDENT = "lake"
+ROUTES_INCIDENT = "different-routes"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")
 
 
-def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -> Membership:
+def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -> AlertsMembership:
     """Return the service that delivers alerts. If several workers run it, one is active and the others stand by."""
-    return Membership(kafka, "alerts", NOTICES, lambda _: Alerter(kafka, dispatch), health=health, worker=worker)
+    return AlertsMembership(kafka, dispatch.routes, partial(Alerter, kafka, dispatch), health, worker)
 
 
 def kafka_sentinel(kafka: Kafka, dispatch: Dispatch) -> Sentinel:
@@ -76,7 +79,8 @@ class Alerter(Alerting):
         self._newest_frames: dict[int, Message] = {}
         """By journal partition, the newest message since the backlogs were last measured."""
         self._roles_once_running: set[str] = set()
-        self._lake_problems: list[OpenProblem] = []
+        self._lag_by_lake_group: dict[str, LakeLag] = {}
+        self._late_lake_problems: list[OpenProblem] = []
         self._next_lake_check_s = 0.0
         self._topic_problems: list[OpenProblem] = []
         self._next_topic_check_s = 0.0
@@ -87,9 +91,7 @@ class Alerter(Alerting):
         routes = self._dispatch.routes
         self._producer = open_transactions(kafka, "alerts-0")
         self._cluster = Cluster(kafka)
-        outbox = Outbox(routes, self._record, map(_change_of, read_partition(kafka, NOTICES, 0, 0)))
-        self._lake = LakeLag(routes.lake_lag_min, is_late=LAKE_INCIDENT in outbox.open_incidents())
-        return outbox
+        return Outbox(routes, self._record, map(_change_of, read_partition(kafka, NOTICES, 0, 0)))
 
     def _scan(self, outbox: Outbox) -> Generator[bool]:
         """Read the watched topics for ever. After each batch, yield whether all their ends have been reached."""
@@ -113,6 +115,8 @@ class Alerter(Alerting):
     def _transport_problems(self, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
         """Yield Kafka's problems: roles without workers, a late archiver, unsafe topics and blocked partitions."""
         yield from self._role_problems(self._cluster, open_incidents)
+        yield from self._lake_problems(self._cluster, open_incidents)
+        yield from self._routes_problems(self._cluster, open_incidents)
 
         # The settings of topics are read only now and then. In between, the last result stands.
         if time.monotonic() >= self._next_topic_check_s:
@@ -179,36 +183,28 @@ class Alerter(Alerting):
                     produce(producer, topic, change, 0)
 
     def _role_problems(self, cluster: Cluster, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
-        """Yield a problem for each role whose last worker has stopped, and one if the archiver is behind."""
-        groups = cluster.admin.describe_consumer_groups(list(map(self._kafka.name, WATCHED_GROUPS)), request_timeout=10)
+        """Yield a problem for each role whose last worker has stopped."""
         for role in WATCHED_GROUPS:
             try:
-                group = groups[self._kafka.name(role)].result()
+                group = describe_group(self._kafka, cluster, role)
             except KafkaException as error:  # as while its coordinator moves; that must not stop all other alerts
                 log.warning("a role's workers are unknown", extra={"role": role, "error": str(error)})
-
-                # Without news, what was reported stays open.
-                if incident := open_incidents.get(f"role/{role}"):
-                    yield OpenProblem(incident.incident, incident.kind, incident.severity, incident.text)
-                if role == ARCHIVER_GROUP:
-                    yield from self._lake_problems
+                yield from _still_open(open_incidents, f"role/{role}")
                 continue
 
-            # An empty group once had members. Kafka forgets it in time, so it is remembered here.
-            if group.members or group.state == ConsumerGroupState.EMPTY:
-                self._roles_once_running.add(role)
-            has_run = role in self._roles_once_running or f"role/{role}" in open_incidents
             is_needed = role != "executor" or self._conditions.has_paper_book  # this group is the paper executors'
-            if is_needed and has_run and not group.members:
+            if self._has_stopped(role, [group], open_incidents) and is_needed:
                 yield self._stopped_role_problem(role)
 
-            if role == ARCHIVER_GROUP:
-                assigned_partitions = [
-                    (assigned.topic, assigned.partition)
-                    for member in group.members
-                    for assigned in member.assignment.topic_partitions
-                ]
-                yield from self._lake_lag_problems(cluster, assigned_partitions)
+    def _has_stopped(
+        self, role: str, groups: Collection[ConsumerGroupDescription], open_incidents: dict[str, NoticeQueued]
+    ) -> bool:
+        """Note whether a role has run, and return whether it has, but has no worker left in any of its groups."""
+        # An empty group once had members. Kafka forgets it in time, so it is remembered here.
+        if any(group.members or group.state == ConsumerGroupState.EMPTY for group in groups):
+            self._roles_once_running.add(role)
+        has_run = role in self._roles_once_running or f"role/{role}" in open_incidents
+        return has_run and not any(group.members for group in groups)
 
     def _stopped_role_problem(self, role: str) -> OpenProblem:
         """Return the problem that a role has no worker left, with advice on what to do."""
@@ -220,21 +216,67 @@ class Alerter(Alerting):
             advice = why_unreachable(self._kafka, [ORDERS]) or advice  # without its topic, a new one would not help
         return OpenProblem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
 
-    def _lake_lag_problems(self, cluster: Cluster, assigned: Sequence[PartitionId]) -> list[OpenProblem]:
-        """Return a problem if the archivers are late with their `assigned` partitions, as measured every `LAKE_S`."""
+    def _lake_problems(self, cluster: Cluster, open_incidents: dict[str, NoticeQueued]) -> Iterator[OpenProblem]:
+        """Yield a problem for each lake whose archivers have stopped or are late. Each lake has a consumer group."""
+        try:
+            groups = {name: describe_group(self._kafka, cluster, name) for name in lake_groups(self._kafka, cluster)}
+        except KafkaException as error:
+            log.warning("a role's workers are unknown", extra={"role": ARCHIVER_GROUP, "error": str(error)})
+            yield from _still_open(open_incidents, f"role/{ARCHIVER_GROUP}", LAKE_INCIDENT)
+            return
+
+        if self._has_stopped(ARCHIVER_GROUP, groups.values(), open_incidents):
+            yield self._stopped_role_problem(ARCHIVER_GROUP)
+        else:
+            for name in (name for name, group in groups.items() if not group.members):
+                text = (
+                    f"the lake with the consumer group {self._kafka.name(name)} has no archiver; start one, or delete"
+                    " that group if the lake is no longer in use"
+                )
+                yield OpenProblem(f"role/{ARCHIVER_GROUP}/{name}", "worker", "warning", text)
+
+        # The lag is measured only now and then. In between, the last result stands.
         if time.monotonic() >= self._next_lake_check_s:
-            self._lake_problems = self._lake.update(archiver_progress(self._kafka, cluster, assigned), time.time_ns())
+            self._late_lake_problems = []
+            for name, group in groups.items():
+                progress = archiver_progress(self._kafka, name, group)
+                self._late_lake_problems += self._lag_of(name, open_incidents).update(progress, time.time_ns())
             self._next_lake_check_s = time.monotonic() + LAKE_S
-        return self._lake_problems
+        yield from self._late_lake_problems
+
+    def _lag_of(self, group: str, open_incidents: dict[str, NoticeQueued]) -> LakeLag:
+        """Return what measures the lag of the lake with this consumer group, and create it at the first call."""
+        if group not in self._lag_by_lake_group:
+            is_late = _lake_incident(group) in open_incidents
+            self._lag_by_lake_group[group] = LakeLag(self._dispatch.routes.lake_lag_min, is_late=is_late, group=group)
+        return self._lag_by_lake_group[group]
+
+    def _routes_problems(self, cluster: Cluster, open_incidents: dict[str, NoticeQueued]) -> list[OpenProblem]:
+        """Return a problem if a worker that stands by has other routes, which get no alerts."""
+        try:
+            is_different = have_different_routes(self._kafka, cluster)
+        except KafkaException:  # logged with the other groups
+            return _still_open(open_incidents, ROUTES_INCIDENT)
+        return [OpenProblem(ROUTES_INCIDENT, "worker", "warning", DIFFERENT_ROUTES)] if is_different else []
+
+
+def _still_open(open_incidents: Mapping[str, NoticeQueued], *prefixes: str) -> list[OpenProblem]:
+    """Return the open incidents whose names begin with a prefix, as problems. Without news, they stay open."""
+    return [
+        OpenProblem(name, notice.kind, notice.severity, notice.text)
+        for name, notice in open_incidents.items()
+        if name.startswith(prefixes)
+    ]
+
+
+def _lake_incident(group: str) -> str:
+    """Return the name of the incident that a lake is behind. Releases with a single group have stored the plain one."""
+    return LAKE_INCIDENT if group == ARCHIVER_GROUP else f"{LAKE_INCIDENT}/{group}"
 
 
 def topic_problems(kafka: Kafka, open_incidents: Mapping[str, NoticeQueued]) -> list[OpenProblem]:
     """Return the topics' unsafe settings. While they cannot be read, the open incidents about them stay open."""
-    reported_problems = [
-        OpenProblem(name, notice.kind, notice.severity, notice.text)
-        for name, notice in open_incidents.items()
-        if name.startswith("topics/")
-    ]
+    reported_problems = _still_open(open_incidents, "topics/")
     try:
         unsafe_settings, why_unchecked = topic_check.check_topics(kafka)
     except KafkaError:  # the sentinel reports it
@@ -262,8 +304,9 @@ def _change_of(message: Message) -> Change | None:
 class LakeLag:
     """Detects that the archivers are too far behind Kafka, by timing how long they take to reach a noted end offset."""
 
-    def __init__(self, limit_min: int, *, is_late: bool) -> None:
+    def __init__(self, limit_min: int, *, is_late: bool, group: str = ARCHIVER_GROUP) -> None:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
+        self._group = group
         self._limit_min = limit_min
         self._is_late = is_late
         self._awaited_end_offsets: dict[PartitionId, int] = {}
@@ -295,34 +338,32 @@ class LakeLag:
             return []
         names = ", ".join(f"{topic}/{number}" for topic, number in sorted(behind)[:MAX_NAMED]) or "some partitions"
         more = f" and {len(behind) - MAX_NAMED} more" if len(behind) > MAX_NAMED else ""
-        text = f"records of {names}{more} have waited over {self._limit_min} minutes for the archiver; read its log"
-        return [OpenProblem(LAKE_INCIDENT, "lake", "warning", text)]
+        text = (
+            f"records of {names}{more} have waited over {self._limit_min} minutes for the archiver; read its log, which"
+            f" names the group {self._group}"
+        )
+        return [OpenProblem(_lake_incident(self._group), "lake", "warning", text)]
 
 
-def archiver_progress(
-    kafka: Kafka, cluster: Cluster, assigned: Collection[PartitionId]
-) -> dict[PartitionId, tuple[int, int]]:
-    """Return the archived offset and the end offset of each partition in `assigned`; empty if Kafka fails.
+def archiver_progress(kafka: Kafka, name: str, group: ConsumerGroupDescription) -> dict[PartitionId, tuple[int, int]]:
+    """Return the archived offset and the end offset of each partition of the lake whose group has this `name`.
 
-    Topic names include the namespace in `assigned`, but not in the result.
+    The result is empty if Kafka fails, or if no archiver has a partition.
     """
-    topic_by_full_name = {kafka.name(topic.name): topic.name for topic in TOPICS}
-    partitions = [
-        (topic_by_full_name[full_name], number) for full_name, number in assigned if full_name in topic_by_full_name
-    ]
-    if not partitions:
+    assigned = {
+        (place.topic.removeprefix(kafka.namespace), place.partition)
+        for member in group.members
+        for place in member.assignment.topic_partitions
+    }
+    if not assigned:
         return {}
-    query = ConsumerGroupTopicPartitions(kafka.name(ARCHIVER_GROUP))
     try:
-        (answer,) = cluster.admin.list_consumer_group_offsets([query], request_timeout=REQUEST_TIMEOUT_S).values()
-        committed = {
-            (topic_by_full_name.get(commit.topic), commit.partition): commit.offset
-            for commit in answer.result().topic_partitions
-        }
-        bounds = bounds_of(kafka, partitions)
+        # A partition that was archived once still counts if the remaining archivers have other `--topics`.
+        commits = group_commits(kafka, name, {*assigned, *partitions_of(PARTITIONS_OF)})
+        bounds = bounds_of(kafka, [place for place in {*assigned, *commits} if place[0] in PARTITIONS_OF])
     except (KafkaError, KafkaException) as error:  # one unreachable partition must not stop all other alerts
         log.warning("the lake's lag is unknown", extra={"error": str(error)})
         return {}
 
     # Where the archivers have committed nothing, they are at the oldest record.
-    return {partition: (committed.get(partition, low), high) for partition, (low, high) in bounds.items()}
+    return {place: (commits[place].offset if place in commits else low, high) for place, (low, high) in bounds.items()}

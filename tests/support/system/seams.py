@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 import confluent_kafka
 from confluent_kafka import admin
 
+from quorum.lake.archiving.daemon_pool import DaemonPool
 from quorum.runtime.crashes import note_crash
 from quorum.streams.supervisor.shutdown import end_process
 from quorum.streams.transports.kafka import cluster, records
@@ -70,6 +71,7 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
         ),
         SimpleQueue: partial(threads.Queue, kernel),
         ThreadPoolExecutor: partial(threads.Pool, kernel),
+        DaemonPool: partial(threads.Pool, kernel),
         secrets: SimpleNamespace(token_hex=lambda size: kernel.rng.randbytes(size).hex()),
         confluent_kafka.Consumer: partial(Consumer, broker),
         confluent_kafka.Producer: partial(Producer, broker),

@@ -1,7 +1,6 @@
 """Configures a Faust application for Quorum's cluster, and connects its life cycle to the handlers of its agents."""
 
 import asyncio
-import ssl
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
@@ -21,6 +20,7 @@ from quorum.schemas.topics import PARTITIONS
 from quorum.streams.transports.kafka.faust import fetching, header_decoding
 from quorum.streams.transports.kafka.faust.fetching import SESSION_S, FetchConsumer, FetchTransport, OneWorker, Recover
 from quorum.streams.transports.kafka.settings import METADATA_MS, Kafka
+from quorum.streams.transports.kafka.tls import client_context
 from quorum.streams.transports.kafka.tokens import Tokens
 
 REQUEST_S = SESSION_S + 2
@@ -224,9 +224,7 @@ def _credentials(kafka: Kafka) -> faust.auth.Credentials | None:
     """Return the cluster's credentials in Faust's form; None for plain text. Raises OSError if a file is missing."""
     tls = None
     if kafka.security.endswith("ssl"):
-        tls = ssl.create_default_context(cafile=kafka.ca_file or None)
-        if kafka.certificate_file:
-            tls.load_cert_chain(kafka.certificate_file, kafka.key_file or None)
+        tls = client_context(kafka.ca_file, kafka.certificate_file, kafka.key_file)
 
     # The client logs in with an OAuth token, with a password, or with nothing but its TLS settings.
     tokens = kafka.tokens()

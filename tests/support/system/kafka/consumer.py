@@ -223,6 +223,15 @@ class Consumer:
             self._kernel.at(self._broker.hop(), partial(self._group.commit, cast("Member", self._member)), positions)
         self._kernel.point(f"commit offsets of {self._group.name}")
 
+    def committed(self, places: list[TopicPartition], timeout: float) -> list[TopicPartition]:
+        """Return the group's offsets, without their metadata."""
+        offsets = self._broker.group(self._config["group.id"]).offsets
+
+        def find() -> list[TopicPartition]:
+            return [TopicPartition(at.topic, at.partition, offsets.get((at.topic, at.partition), -1)) for at in places]
+
+        return self._broker.request("fetch offsets", find, timeout)
+
     def close(self) -> None:
         """Close. Outside a group this never blocks, because a generator may call it when it is freed."""
         member = self._member

@@ -7,18 +7,14 @@ from random import Random
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from quorum.agents import skipping, skipping_live
 from quorum.agents.goals import following
 from quorum.agents.ingestion.prices import times_within_bar
 from quorum.agents.running import RunningBook
-from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import settings_of
-from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested
+from quorum.schemas.base import Event
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from tests.support.simulation.dense import DenseHost
-from tests.support.simulation.hostile import START
+from tests.support.simulation.dense import DenseHost, backlog
 from tests.support.simulation.options import mixed_options, scenario_with
 
 SEEDS = [*range(6), *(pytest.param(n, marks=pytest.mark.nightly) for n in range(6, 400))]
@@ -87,20 +83,6 @@ def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(*BUGS[bug])  # type: ignore[call-overload]
     with pytest.raises(AssertionError):
         sum(compare_hostile(seed, monkeypatch) for seed in range(6))
-
-
-def backlog(tick_count: int, *, is_retired: bool = False) -> list[Event]:
-    """Return a new book's journal, with ticks within one bar and without any clock event."""
-    book = scenario_with(1).book
-    times: dict[str, Any] = {"occurred_at": START, "observed_at": START + 3_600 * NS_PER_S}
-    records: list[Event] = [
-        BookChangeRequested(id="first", key=book.name, operator="ann", settings=settings_of(book), **times)
-    ]
-    if is_retired:
-        records.append(BookRetirementRequested(id="last", key=book.name, operator="ann", **times))
-    key = book.instruments[0].id
-    records += [TradeTicked(id=str(n), key=key, price=100.0, size=1.0, **times) for n in range(tick_count)]
-    return [replace(record, book=book.name, seq=seq) for seq, record in enumerate(records, 1)]
 
 
 def test_a_decision_that_is_overdue_does_not_end_the_bulk_path() -> None:

@@ -152,7 +152,7 @@ class ClusterLake(LakeLog):
     def journal(self, book: str) -> Iterator[list[Event]]:
         for record in self._records(JOURNAL):
             headers = self._headers(JOURNAL, record)
-            if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_trusted):
+            if frame := read_frame(partition_of(book), record.value or b"", headers.items()):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
                     # A sequencer halts a book with a difference of its own, which was never on a topic.

@@ -105,7 +105,7 @@ class JournalFrame(NamedTuple):
 
     def records(self) -> list[Event] | None:
         """Return the frame's journal records; None if no sequencer wrote it, or this version cannot read one."""
-        decoded = read_frame(self.partition, self.value, self.headers, decode_trusted)
+        decoded = read_frame(self.partition, self.value, self.headers)
         if decoded is None:
             return None
         _checkpoint, records = decoded

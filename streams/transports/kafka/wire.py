@@ -6,13 +6,16 @@ a sequencer needs to resume.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache, reduce
+from operator import or_
 from typing import Any
 
 import msgspec
 
+from quorum.schemas.base import Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.fields import Count, Name
-from quorum.schemas.topics import FILLS, PARTITIONS, TOPICS
+from quorum.schemas.topics import EVENT_TYPES, FILLS, PARTITIONS, TOPICS
 from quorum.schemas.wire import Headers
 from quorum.streams.transports.kafka.settings import partition_of
 
@@ -94,30 +97,39 @@ def frame_headers(checkpoint: SequencerCheckpoint, record_count: int) -> Headers
 _decode_checkpoint = msgspec.json.Decoder(SequencerCheckpoint).decode
 
 
+@cache
+def _events_decoder() -> msgspec.json.Decoder[Event]:
+    """Return the decoder of journal records. It is built at first use, because it resolves every event's type hints."""
+    any_event: Any = reduce(or_, EVENT_TYPES)
+    return msgspec.json.Decoder(any_event)
+
+
 def read_frame(
-    partition: int, value: bytes, headers: Iterable[tuple[str, Any]], decode_line: Callable[[bytes], Any]
+    partition: int, value: bytes, headers: Iterable[tuple[str, Any]], decode_line: Callable[[bytes], Any] | None = None
 ) -> tuple[SequencerCheckpoint, list[Any]] | None:
     """Return the checkpoint and the decoded journal records of a frame, one Kafka message of the journal's topic.
 
-    Return None if the message is unreadable, or if its headers and its value disagree, so that no sequencer wrote it.
+    Without `decode_line`, the records are decoded as events in one call, which takes half the time. Return None if the
+    message is unreadable, or if its headers and its value disagree, so that no sequencer wrote it.
     """
     header_by_name = dict(headers)
-    lines = unpack(value)
-    if header_by_name.get("count") != b"%d" % len(lines):
+    line_count = value.count(b"\n") + 1 if value else 0
+    if header_by_name.get("count") != b"%d" % line_count:
         return None
     try:
         checkpoint = _decode_checkpoint(header_by_name.get("position") or b"")
-        records = [*map(decode_line, lines)]
+        records = [*map(decode_line, unpack(value))] if decode_line else _events_decoder().decode_lines(value)
     except UNREADABLE:
+        return None
+    if len(records) != line_count:  # `decode_lines` takes any white space for a separator, and skips empty lines
         return None
 
     # A sequencer writes only the books of its partition, and its checkpoint covers every record in the frame.
     last_seqs = checkpoint.seqs
     if not all(book and partition_of(book) == partition for book in last_seqs):
         return None
-    if not all(0 < record.seq <= last_seqs.get(record.book, 0) for record in records):
-        return None
-    return checkpoint, records
+    uncovered = [record for record in records if not 0 < record.seq <= last_seqs.get(record.book, 0)]
+    return None if uncovered else (checkpoint, records)
 
 
 def is_filler(key: bytes | None, value: bytes | None) -> bool:

@@ -1,16 +1,16 @@
 """Joins the journal's small Kafka records into batches, because feeding a book costs more than a few prices do."""
 
 from collections.abc import Iterable, Iterator
+from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.streams.transports.kafka.records import JournalFrame
+from quorum.streams.workers.desk.book_runner import PRICES_AND_CLOCK
 
-MAX_JOINED = 100
+MAX_JOINED = 8_192
 """Batch size, in journal records of one book, at which the desk stops joining Kafka records. More is no faster."""
-_PRICES_AND_CLOCK = frozenset((*MARKET_EVENTS, ClockTicked))
 
 
 class RecordBatch(NamedTuple):
@@ -36,13 +36,14 @@ def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
     last_offset = 0
     batch_by_book: dict[str, list[Event]] = {}
     is_not_from_sequencer = False
+    is_routine_batch = False
 
     for frame in frames:
         journal_records = frame.records()  # None for a foreign record, which no sequencer wrote
         frame_by_book = group_by_book(journal_records or ())
 
-        has_same_books = bool(batch_by_book) and batch_by_book.keys() == frame_by_book.keys()
-        if has_same_books and all(_may_join(batch_by_book[book], frame_by_book[book]) for book in batch_by_book):
+        is_routine_frame = bool(frame_by_book) and PRICES_AND_CLOCK.issuperset(map(type, journal_records or ()))
+        if is_routine_batch and is_routine_frame and _continues(batch_by_book, frame_by_book):
             for book, records in frame_by_book.items():
                 batch_by_book[book] += records
         else:
@@ -52,22 +53,23 @@ def join_into_batches(frames: Iterable[JournalFrame]) -> Iterator[RecordBatch]:
             first_frame = frame
             batch_by_book = frame_by_book
             is_not_from_sequencer = journal_records is None
+            is_routine_batch = is_routine_frame
         last_offset = frame.offset
 
     if first_frame:
         yield RecordBatch(first_frame, last_offset, batch_by_book, is_not_from_sequencer)
 
 
-def _may_join(earlier: list[Event], later: list[Event]) -> bool:
-    """Return whether two lists of a book's journal records have no gap, and only prices and clock events."""
-    if len(earlier) >= MAX_JOINED or later[0].seq != earlier[-1].seq + 1:
-        return False
-    return _PRICES_AND_CLOCK.issuperset(map(type, earlier + later))
+def _continues(earlier: dict[str, list[Event]], later: dict[str, list[Event]]) -> bool:
+    """Return whether journal records continue those of the same books without a gap, and there is room for them."""
+    return earlier.keys() == later.keys() and all(
+        len(records) < MAX_JOINED and later[book][0].seq == records[-1].seq + 1 for book, records in earlier.items()
+    )
 
 
 def group_by_book(records: Iterable[Event]) -> dict[str, list[Event]]:
     """Return journal records by the name of their book, in their order."""
     by_book: dict[str, list[Event]] = {}
-    for record in records:
-        by_book.setdefault(record.book, []).append(record)
+    for book, consecutive_records in groupby(records, attrgetter("book")):
+        by_book.setdefault(book, []).extend(consecutive_records)
     return by_book

@@ -5,9 +5,11 @@ the requests that await an executor's answer, and the failure that has stopped t
 """
 
 import zlib
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
 from itertools import islice
+from operator import attrgetter
 
 import msgspec
 
@@ -22,6 +24,7 @@ from quorum.replay.commit import this_commit
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import HALTING, BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
@@ -32,12 +35,16 @@ from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
+from quorum.streams.pace import TICK_NS
 from quorum.streams.workers.desk.executor_watch import ExecutorWatch
 from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.desk.valuation import MAX_NAMED_INSTRUMENTS, value_of
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
+PRICES_AND_CLOCK = frozenset((*MARKET_EVENTS, ClockTicked))
+MAX_SUMMARY_AGE = 5_000
+"""Number of journal records after which the summary in a progress report is renewed, even if no time has passed."""
 Repeatable = OrderRequested | CancelRequested | CorporateActionApplied
 """The requests that the desk may safely send again.
 
@@ -160,6 +167,8 @@ class BookRunner:
         self._halt_reasons: dict[str, str] = {}
         """By breaker that halts the whole book, the text of its alert. Readers of `alerts` may no longer find it."""
         self.failure: ProcessingFailed | None = None
+        self._summarized: JournalProcessed | None = None
+        """The last progress report with a new summary, for as long as only prices and the time have changed."""
         self._bars_needed_at_last_answer = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
 
@@ -193,7 +202,9 @@ class BookRunner:
 
         emitted: list[Event] = []
         try:
-            for record in new_records:
+            for record in self.running.skip_quiet_ticks(new_records):
+                if record.seq > self.seq + 1:
+                    self._advance_past_skipped(new_records, record)
                 emitted += self._apply(record)
         except StoppedError as error:
             emitted.append(self.stop(error, new_records[-1].observed_at))
@@ -207,6 +218,12 @@ class BookRunner:
             self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new_records))
         self._count_and_hash(emitted)
         return emitted
+
+    def _advance_past_skipped(self, records: Sequence[Event], next_record: Event) -> None:
+        """Count the ticks before `next_record`, which were applied in bulk, in case the book stops at that record."""
+        last_skipped = records[bisect_left(records, next_record.seq, key=attrgetter("seq")) - 1]
+        self.seq = last_skipped.seq
+        self.now = last_skipped.observed_at
 
     def _count_and_hash(self, emitted: Sequence[Event]) -> None:
         """Add emitted events to the counts of orders and questions, and to the hash of the book's output.
@@ -232,6 +249,9 @@ class BookRunner:
         if desk and (events or type(record) not in MARKET_EVENTS):
             self._executor_watch.track(desk, record, events)
             self._track_halts(events)
+
+        if events or type(record) not in PRICES_AND_CLOCK:
+            self._summarized = None
 
         # A strategy says in each answer how many bars it still needs to warm up.
         if type(record) is TargetsStated:
@@ -262,6 +282,7 @@ class BookRunner:
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
         self.failure = failure_of(self.name, error, now)
+        self._summarized = None
         return self.failure
 
     def switch_software(self) -> list[SoftwareChanged]:
@@ -330,6 +351,7 @@ class BookRunner:
 
         _restore_fields_of_0_5_0(running.desk, encoded)
         self.running = running
+        self._summarized = None
         self.seq = saved.seq
         self.now = saved.observed_at
         self.software = state.software
@@ -341,6 +363,25 @@ class BookRunner:
         self._halt_reasons = state.halt_reasons
         self._bars_needed_at_last_answer = state.strategy_bars_needed
         return True
+
+    def progress_report_with_recent_summary(self) -> JournalProcessed | None:
+        """Build a progress report that repeats the summary of the last one. Return None if that is out of date.
+
+        A summary values every instrument, which costs more than a fetch of ticks does. While only prices change, it is
+        therefore renewed with the sequencer's regular clock event, and in a backlog after `MAX_SUMMARY_AGE` records.
+        """
+        summarized = self._summarized
+        if summarized is None or summarized.bars_needed > 0:
+            return None
+        if self.now // TICK_NS != summarized.observed_at // TICK_NS or self.seq - summarized.seq > MAX_SUMMARY_AGE:
+            return None
+
+        current = build_progress_report(self._progress_id(), self.name, self.seq, self.now, due=self.running.due)
+        times = {"occurred_at": self.now, "observed_at": self.now, "due": current.due}
+        return msgspec.structs.replace(summarized, id=current.id, seq=self.seq, **times)
+
+    def _progress_id(self) -> str:
+        return derived_id(f"{self.name}/{self.output_hash.hex()}", "desk", self.seq)
 
     def progress_report(self) -> JournalProcessed:
         """Build the book's progress report: its `seq`, when it next needs a clock event, and a summary for the status.
@@ -366,8 +407,8 @@ class BookRunner:
         has_own_executor_without_account = bool(desk and desk.has_seen_real_executor and not desk.book.accounts)
 
         # The lists of instruments are limited, because a report is published after almost every fetch.
-        return build_progress_report(
-            derived_id(f"{self.name}/{self.output_hash.hex()}", "desk", self.seq),
+        self._summarized = build_progress_report(
+            self._progress_id(),
             self.name,
             self.seq,
             self.now,
@@ -388,6 +429,7 @@ class BookRunner:
             locked=awaiting_new_signal,
             valuation=value_of(desk) if desk else None,
         )
+        return self._summarized
 
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this desk has emitted the same events as the one that wrote the report `published`."""

@@ -43,6 +43,12 @@ _REASONS_TO_REPEAT = (KillSwitchPulled, BookResumed, DifferenceFound)
 log = getLogger("quorum.desk")
 
 
+def _show_state_and_stop_prices(runner: BookRunner, progress: JournalProcessed | None) -> None:
+    """Set the gauges of a book that has a new `progress` report, or that has stopped."""
+    if gauges := state_and_stop_prices_of(runner, progress):
+        set_state_and_stop_price_gauges(runner.name, gauges)
+
+
 class DeskPartition:
     """The books of one journal partition on this worker. Books are identified by their names."""
 
@@ -173,15 +179,17 @@ class DeskPartition:
         The reports wait in `unsent_progress`. A book that has retired is dropped after its last one.
         """
         for book, runner in self.runners.items():
-            if runner.seq > reported_seqs.get(book, 0):
+            has_advanced = runner.seq > reported_seqs.get(book, 0)
+            if has_advanced and (progress := runner.progress_report_with_recent_summary()):
+                self.unsent_progress[book] = progress
+            elif has_advanced:
                 progress = runner.progress_report()
                 self.unsent_progress[book] = progress
                 set_valuation_gauges(progress)
                 self._update_price_health(runner, progress.valuation)
-
-            gauges = state_and_stop_prices_of(runner, self.unsent_progress.get(book))
-            if gauges:
-                set_state_and_stop_price_gauges(book, gauges)
+                _show_state_and_stop_prices(runner, progress)
+            elif runner.failure is not None:
+                _show_state_and_stop_prices(runner, None)
 
         self._drop_retired_books()
 

@@ -4,10 +4,15 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any, Literal, override
 
+from msgspec.structs import replace
+
 from quorum.schemas.base import NS_PER_S, Event, market_id
+from quorum.schemas.book.book import settings_of
+from quorum.schemas.events.control import BookChangeRequested, BookRetirementRequested
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
-from tests.support.simulation.hostile import Scenario
+from tests.support.simulation.hostile import START, Scenario
 from tests.support.simulation.live import MARKET, LiveHost
+from tests.support.simulation.options import scenario_with
 
 BURSTS = 40
 REMOVED = "GONE/USD@x"
@@ -88,3 +93,17 @@ class DenseHost(LiveHost):
                 yield QuoteTicked(bid=price, ask=ask, bid_size=1.0, ask_size=2.0, depth=depth, **fields)
             else:
                 yield TradeTicked(price=price, size=random.uniform(0.1, 9), side=random.choice(SIDES), **fields)
+
+
+def backlog(tick_count: int, *, is_retired: bool = False) -> list[Event]:
+    """Return a new book's journal, with ticks within one bar and without any clock event."""
+    book = scenario_with(1).book
+    times: dict[str, Any] = {"occurred_at": START, "observed_at": START + 3_600 * NS_PER_S}
+    records: list[Event] = [
+        BookChangeRequested(id="first", key=book.name, operator="ann", settings=settings_of(book), **times)
+    ]
+    if is_retired:
+        records.append(BookRetirementRequested(id="last", key=book.name, operator="ann", **times))
+    key = book.instruments[0].id
+    records += [TradeTicked(id=str(n), key=key, price=100.0, size=1.0, **times) for n in range(tick_count)]
+    return [replace(record, book=book.name, seq=seq) for seq, record in enumerate(records, 1)]

@@ -46,6 +46,8 @@ def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None
         GENUINE._replace(headers=LOST_HEADERS),
         GENUINE._replace(partition=GENUINE.partition + 1),
         GENUINE._replace(value=b"\xff\n[["),
+        GENUINE._replace(value=GENUINE.value + b"\n"),
+        GENUINE._replace(value=GENUINE.value + b"\n", headers=frame_headers(POSITION, 3)),
         GENUINE._replace(headers=frame_headers(POSITION, 1)),
         GENUINE._replace(headers=frame_headers(SequencerCheckpoint({"btc": 6}), 2)),
         GENUINE._replace(headers=frame_headers(SequencerCheckpoint({"btc": 2**63}), 2)),

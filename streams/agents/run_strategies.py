@@ -21,8 +21,8 @@ from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.reading import newest_checkpoint_with_offset
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.strategy.partition_log import PartitionLog
-from quorum.streams.workers.strategy.worker import JournalBatch, Strategies, split_by_book
+from quorum.streams.workers.strategy.partition_log import PartitionLog, batches_in
+from quorum.streams.workers.strategy.worker import Strategies
 
 
 def add_agent(app: faust.App, handler: JournalHandler[StrategyRole]) -> None:
@@ -68,8 +68,7 @@ class StrategyRole:
         new_frames = (frame for frame in frames if frame.offset >= recovered_offset)
 
         # 2. Process: the built-in rules run in this thread.
-        journal = (JournalBatch(frame.records() or (), frame.offset + 1) for frame in new_frames)
-        batches = list(split_by_book(journal))
+        batches = [batch for frame in new_frames for batch in batches_in(frame) or ()]
         advanced = strategies.built_in.feed(batches)
 
         # 3. Commit: their answers go to `targets`, and a snapshot that is due is saved with its offset.

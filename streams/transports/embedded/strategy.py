@@ -5,15 +5,14 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES, TARGETS
 from quorum.streams.transports.embedded.log import MAX_SKEW_NS, EmbeddedLog
-from quorum.streams.transports.embedded.store import SqliteStore
 from quorum.streams.workers.strategy.attached import AttachedStrategies
-from quorum.streams.workers.strategy.worker import BookStrategy, JournalBatch
+from quorum.streams.workers.strategy.batches import BookBatch, split_by_book
+from quorum.streams.workers.strategy.worker import BookStrategy
 
 
 def strategy_on(event_log: EmbeddedLog, clock: Callable[[], int]) -> AttachedStrategies:
@@ -39,8 +38,9 @@ class _SqliteStrategyLog:
             return {name: store.position_before(JOURNAL, books[name].now - MAX_SKEW_NS)}
         return {name: 0}
 
-    def read(self, start: int) -> Iterator[JournalBatch]:
-        return (_batch(self._store, rows) for rows in self._store.pages({JOURNAL: start}))
+    def read(self, start: int) -> Iterator[BookBatch]:
+        for rows in self._store.pages({JOURNAL: start}):
+            yield from split_by_book(map(self._store.event, rows), rows[-1].position)
 
     def publish(self, answers: Sequence[Event]) -> None:
         """Queue the strategy's answers for the journal. If the inbox is full they are dropped, and repeated later."""
@@ -57,8 +57,3 @@ class _SqliteStrategyLog:
 
     def close(self) -> None:
         """Do nothing, because the store belongs to the process."""
-
-
-def _batch(store: SqliteStore, rows: Sequence[StoredEvent]) -> JournalBatch:
-    """Decode a page of journal rows into a batch for the strategy, with the position after which to read on."""
-    return JournalBatch(list(map(store.event, rows)), rows[-1].position)

@@ -13,6 +13,7 @@ from contextlib import closing
 
 from quorum.schemas.base import Event
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
+from quorum.streams.workers.strategy.batches import BookBatch, split_by_book
 from quorum.streams.workers.strategy.worker import MAX_WAITING, JournalBatch, Strategies, StrategyLog
 
 WAIT_S = 0.5
@@ -27,7 +28,7 @@ class AttachedStrategies(WorkerService):
         self._clock = clock
         self._strategies: Strategies | None = None
         self._strategies_lock = threading.Semaphore()
-        self._queued_batches = deque[JournalBatch](maxlen=MAX_WAITING)
+        self._queued_commits = deque[list[BookBatch]](maxlen=MAX_WAITING)
         """Committed records that the thread which writes the journal has left to this service's thread.
 
         If the queue is full, the oldest are dropped. The strategies notice the gap, and read those from the log.
@@ -48,9 +49,10 @@ class AttachedStrategies(WorkerService):
 
     def on_commit(self, batch: JournalBatch) -> None:
         """Run the strategies on committed records, or else queue these for this service's thread."""
-        is_processed = self._call_if_ready(lambda strategies: strategies.process_without_reading(batch))
+        batches = split_by_book(batch.records, batch.next_offset)
+        is_processed = self._call_if_ready(lambda strategies: strategies.process_without_reading(batches))
         if not is_processed:
-            self._queued_batches.append(batch)
+            self._queued_commits.append(batches)
             self._wake.set()
 
     def on_abort(self) -> None:
@@ -63,7 +65,7 @@ class AttachedStrategies(WorkerService):
         This runs in the thread of the journal's writer, which must neither wait for the strategies nor fail with them.
         """
         # Queued records must be processed first.
-        if self._queued_batches or not self._strategies_lock.acquire(blocking=False):
+        if self._queued_commits or not self._strategies_lock.acquire(blocking=False):
             return None
         try:
             if self._strategies and not (self._failure or self._must_restart):
@@ -99,13 +101,13 @@ class AttachedStrategies(WorkerService):
         """
         self._wake.wait(wait_s)
         self._wake.clear()
-        if not (self._queued_batches or self._failure):
+        if not (self._queued_commits or self._failure):
             return
 
         with self._strategies_lock:
             if self._failure:
                 raise self._failure
-            batches = [self._queued_batches.popleft() for _ in range(len(self._queued_batches))]
+            batches = [batch for _ in range(len(self._queued_commits)) for batch in self._queued_commits.popleft()]
 
             # Strategies that have seen records of an aborted commit start again from their snapshots.
             if self._must_restart:

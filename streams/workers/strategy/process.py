@@ -7,7 +7,8 @@ is not a sandbox: the code has all the permissions of the user who runs it.
 import subprocess
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
+from itertools import chain
 from logging import getLogger
 from multiprocessing.connection import Connection
 from signal import SIG_IGN, signal
@@ -18,14 +19,17 @@ import msgspec
 from quorum.runtime.child_process import ChildProcess, reply
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode, decode_trusted, encode
+from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.strategies.host.follower import Answer, StrategyRunner
+from quorum.strategies.host.idle import IdlePeriod
 from quorum.strategies.isolation import environment_for_own_code
 from quorum.streams.supervisor.shutdown import SIGNALS
+from quorum.streams.workers.strategy.batches import EncodedRecords
 
 HUNG_S = 300.0
-"""Seconds after which a call to the strategy's process counts as hung. The desk blocks new entries much sooner."""
+"""Seconds without progress after which the strategy's process counts as hung. The desk blocks entries much sooner."""
+PROGRESS_EVERY_S = 1.0
 POLL_S = 0.2
 MAX_ANSWERS = 100
 MAX_LINE_BYTES = 2_000
@@ -49,6 +53,8 @@ class _Reply(msgspec.Struct):
     seq: int
     is_loaded: bool
     has_ended: bool
+    has_answers: bool
+    idle_period: IdlePeriod
 
 
 class StrategyProcess:
@@ -63,6 +69,10 @@ class StrategyProcess:
         self.seq = 0
         self.is_loaded = False
         self.has_ended = False
+        self.has_answers = False
+        self.idle_period = IdlePeriod()
+        self.sent_seq = 0
+        """The last journal record of the newest call; 0 if that had none."""
         self.code_digests = ""
         """The digests of the user's files that the child has last begun to load; empty before the first."""
 
@@ -73,19 +83,19 @@ class StrategyProcess:
         threading.Thread(target=_log_output, args=(book, self._process.output), daemon=True).start()
         log.info("strategy process started", extra={"book": book, "pid": self._process.pid})
 
-    def feed(self, records: Iterable[Event]) -> None:
+    def feed(self, batches: Sequence[EncodedRecords]) -> None:
         """Pass journal records to the strategy in the child process."""
-        self._call("feed", *map(encode, records))
+        self._call("feed", batches)
 
     def answers(self, now: int) -> list[Event]:
         """Return the validated events that the strategy and the risk file want published at `now`, in ns."""
-        return self.respond((), now)
+        return self.respond((), now) if self.has_answers else []
 
-    def respond(self, records: Iterable[Event], now: int) -> list[Event]:
+    def respond(self, batches: Sequence[EncodedRecords], now: int) -> list[Event]:
         """Pass journal records to the strategy and return its answers, dated `now`, in one round trip."""
         # The child runs a user's code, so its answers are limited and validated like any other input.
         try:
-            encoded_answers = self._call("respond", b"%d" % now, *map(encode, records))
+            encoded_answers = self._call("respond", batches, now)
             answers = [*map(decode, encoded_answers[:MAX_ANSWERS])]
         except RefusedError as error:
             raise ProcessLostError(f"has sent an invalid answer: {error}") from None
@@ -100,7 +110,7 @@ class StrategyProcess:
 
     def restore(self, snapshot: bytes) -> bool:
         """Restore the strategy's state from a snapshot, and return whether that succeeded."""
-        self._call("restore", snapshot)
+        self._call("restore", argument=snapshot)
         return self.seq > 0  # the reply has updated `seq`, which a new runner leaves at 0 if the snapshot is unreadable
 
     def kill(self) -> None:
@@ -111,12 +121,13 @@ class StrategyProcess:
         """End the child, and free what it has used."""
         self._process.close()
 
-    def _call(self, method: str, *arguments: bytes) -> list[bytes]:
+    def _call(self, method: str, batches: Sequence[EncodedRecords] = (), argument: object = None) -> list[bytes]:
         """Call a method of the strategy's runner in the child process, and return its encoded results.
 
-        Raises ProcessLostError if the child has exited, or does not reply within `HUNG_S`.
+        Raises ProcessLostError if the child has exited, or finishes no record within `HUNG_S`.
         """
-        self._process.send((method, arguments))
+        self.sent_seq = batches[-1].last_seq if batches else 0
+        self._process.send((method, batches, argument))
         waited_s = 0.0  # counted and not read from a clock, which also runs while both processes are suspended
         while waited_s < HUNG_S:
             if not self._process.poll(POLL_S):
@@ -126,7 +137,7 @@ class StrategyProcess:
                 continue
 
             try:
-                message: _Reply | str = self._process.receive(_Reply | str)
+                message: _Reply | str | None = self._process.receive(_Reply | str | None)
             except EOFError:
                 raise ProcessLostError("has crashed or was killed; see the worker's log") from None
 
@@ -134,10 +145,16 @@ class StrategyProcess:
             if isinstance(message, str):
                 self.code_digests = message
                 continue
+            # A backlog may have many bars, and a slow strategy that gets through them is not hung.
+            if message is None:
+                waited_s = 0.0
+                continue
 
             self.seq = message.seq
             self.is_loaded = message.is_loaded
             self.has_ended = message.has_ended
+            self.has_answers = message.has_answers
+            self.idle_period = message.idle_period
             return message.values
         raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
 
@@ -174,17 +191,28 @@ def _serve(pipe: Connection, name: str, ban_reasons: Mapping[str, str]) -> NoRet
         reply(pipe, code_digests)
         return ban_reasons.get(code_digests, "")
 
-    runner = StrategyRunner(name, reason_not_to_load=announce_and_check_ban)
+    def report_progress() -> None:
+        """Tell the parent that a record is finished, unless it has heard from this process lately."""
+        nonlocal report_at_s
+        if time.monotonic() >= report_at_s:
+            report_at_s = time.monotonic() + PROGRESS_EVERY_S
+            reply(pipe, None)
+
+    runner = StrategyRunner(name, reason_not_to_load=announce_and_check_ban, on_progress=report_progress)
     while True:
+        method, batches, argument = pipe.recv()
+        report_at_s = time.monotonic() + PROGRESS_EVERY_S
+        records = chain.from_iterable(map(EncodedRecords.decode, batches))
+
         results: list[bytes] = []
-        match pipe.recv():
-            case "feed", encoded_records:
-                runner.feed(map(decode_trusted, encoded_records))
-            case "respond", [now, *encoded_records]:
-                answers = runner.respond(map(decode_trusted, encoded_records), int(now))
-                results += map(encode, answers)
-            case "snapshot", _:
+        match method:
+            case "feed":
+                runner.feed(records)
+            case "respond":
+                results += map(encode, runner.respond(records, now=argument))
+            case "snapshot":
                 results.append(runner.snapshot())
-            case "restore", [snapshot]:
-                runner.restore(snapshot)
-        reply(pipe, _Reply(results, runner.seq, runner.is_loaded, runner.has_ended))
+            case "restore":
+                runner.restore(argument)
+        state = runner.seq, runner.is_loaded, runner.has_ended, runner.has_answers, runner.idle_period
+        reply(pipe, _Reply(results, *state))

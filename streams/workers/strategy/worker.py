@@ -2,7 +2,8 @@
 
 A book's `seq` shows whether a record is its next one. If not, its strategy starts from its saved state, reads to the
 journal's end, and answers only then. The built-in rules run in the caller's thread. A book with a user's code gets a
-process, and a thread that waits for it.
+process, and a thread that waits for it. Ticks for which such a strategy has nothing to do gather for up to `GATHER_S`,
+because a call to the process costs far more than they do.
 
 A writer of the journal in this process may `ask` before its commit. A strategy that has seen uncommitted records is
 *ahead* of the log, and neither publishes nor saves anything until they are committed.
@@ -12,20 +13,24 @@ import threading
 import time
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
+from itertools import chain
 from logging import getLogger
 from typing import NamedTuple, Protocol
 
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.schemas.events.targets import HOST_PREFIX, StrategyWarned
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host.follower import StrategyRunner
+from quorum.strategies.host.idle import IdlePeriod
 from quorum.strategies.isolation import has_own_code
 from quorum.streams.pace import BEHIND_NS, TICK_NS
+from quorum.streams.workers.strategy.batches import BookBatch, join_by_book, split_by_book
 from quorum.streams.workers.strategy.process import ProcessLostError, StrategyProcess
 
 SAVE_EVERY_NS = 60 * NS_PER_S
@@ -33,6 +38,9 @@ MAX_BYTES_PER_SAVE_INTERVAL = 200_000
 """Each multiple of this many bytes in a strategy's snapshot delays the next one by another `SAVE_EVERY_NS`."""
 MAX_WAITING = 200
 """Batches kept for a process that is busy. It reads older ones from the log."""
+GATHER_S = 1.0
+MAX_GATHERED_RECORDS = 400
+"""Limits on the records that gather for an idle process. It works off that many in a few milliseconds."""
 RETRY_S = 1.0
 END_S = 3.0
 """Seconds that the strategies' processes get to save their states before they are killed."""
@@ -54,7 +62,7 @@ class StrategyLog(Protocol):
     def restore(self, strategies: Mapping[str, BookStrategy], /) -> Mapping[str, int]:
         """Offer each book's strategy its saved states, newest first. Return the offsets to read on from, by book."""
 
-    def read(self, start: int, /) -> Iterable[JournalBatch]:
+    def read(self, start: int, /) -> Iterable[BookBatch]:
         """Yield the journal from the offset `start` to its present end."""
 
     def publish(self, answers: Sequence[Event], /) -> None:
@@ -109,44 +117,55 @@ class BookStrategy:
             self.committed_seq = self.runner.seq
         return is_restored
 
-    def has_gap_before(self, records: Sequence[Event]) -> bool:
+    def has_gap_before(self, batch: BookBatch) -> bool:
         """Return whether journal records are missing between those that the strategy has seen and these."""
-        return records[0].seq > self.runner.seq + 1
+        return batch.first_seq > self.runner.seq + 1
 
-    def ask(self, records: Sequence[Event], now: int) -> list[Event]:
+    def ask(self, batch: BookBatch, now: int) -> list[Event]:
         """Pass records to the strategy before their commit, and return its answers, which are dated `now`."""
-        answers = self.runner.respond(self._new_to_runner(records), now)
-        self._answered_seq = self.runner.seq
+        runner = self.runner
+        if isinstance(runner, StrategyRunner):
+            answers = runner.respond(batch.records(), now)
+        else:
+            answers = runner.respond([batch.encoded], now)
+        self._answered_seq = runner.seq
         self._uncommitted_answers += answers
         return answers
 
-    def feed(self, batch: JournalBatch) -> bool:
-        """Pass committed records to the strategy. Return False, and pass none, if earlier records are missing."""
-        if self.has_gap_before(batch.records):
-            return False
+    def feed(self, batches: Sequence[BookBatch]) -> bool:
+        """Pass committed records to the strategy. Return False if it has skipped some for want of earlier ones."""
+        # The strategy may have seen some of the records before their commit.
+        runner = self.runner
+        if new_batches := [batch for batch in batches if batch.last_seq > runner.seq]:
+            if isinstance(runner, StrategyRunner):
+                runner.feed(chain.from_iterable(batch.records() for batch in new_batches))
+            else:
+                runner.feed([batch.encoded for batch in new_batches])
 
-        last_record = batch.records[-1]
-        if last_record.seq > self.committed_seq:
-            # The strategy may have seen some of the records before their commit.
-            new_records = self._new_to_runner(batch.records)
-            if new_records:
-                self.runner.feed(new_records)
-            self.committed_seq = last_record.seq
+        # Only the runner has decoded the records, so its `seq` shows which batches count.
+        is_complete = True
+        for batch in batches:
+            if batch.last_seq <= runner.seq or runner.has_ended:
+                self._mark_committed(batch)
+            elif batch.records():
+                is_complete = False
+            else:
+                log.warning("skipped journal records that are unreadable", extra={"book": self.name})
+        return is_complete
+
+    def _mark_committed(self, batch: BookBatch) -> None:
+        """Record that a batch which the strategy has processed is committed, with any of its answers in it."""
+        if batch.last_seq > self.committed_seq:
+            self.committed_seq = batch.last_seq
             self.next_offset = batch.next_offset
-            self.now = last_record.observed_at
+            self.now = batch.last_observed_at
 
         # An answer that was committed together with its bar need not go through `targets` to reach the journal.
         if self._uncommitted_answers:
-            committed_ids = {record.id for record in batch.records}
+            committed_ids = {record.id for record in batch.records()}
             answers = self._uncommitted_answers
             self.journaled_answers += [answer for answer in answers if answer.id in committed_ids]
             self._uncommitted_answers = [answer for answer in answers if answer.id not in committed_ids]
-        return True
-
-    def _new_to_runner(self, records: Sequence[Event]) -> list[Event]:
-        """Return the journal records that the strategy has not received yet."""
-        last_seq = self.runner.seq
-        return [record for record in records if record.seq > last_seq]
 
     def pop_answers(self, now: int) -> list[Event]:
         """Return, once, what to publish: the answers that have missed their commit, and new ones, dated `now`."""
@@ -159,7 +178,7 @@ class BookStrategy:
             answers += self.runner.answers(now)
         return answers
 
-    def should_retry_loading(self, batches: Iterable[JournalBatch]) -> bool:
+    def should_retry_loading(self, batches: Iterable[BookBatch]) -> bool:
         """Return whether these records call for another attempt to load code that could not be loaded.
 
         That is the case if an operator resumes the book without changing its settings, as after trusting its file.
@@ -167,7 +186,7 @@ class BookStrategy:
         if self.runner.is_loaded:
             return False
 
-        records = (record for batch in batches for record in batch.records)
+        records = (record for batch in batches for record in batch.records())
         new_types = {type(record) for record in records if record.seq > self.committed_seq}
         return BookResumed in new_types and BookChangeRequested not in new_types
 
@@ -214,53 +233,54 @@ class StrategyGroup:
         self.strategies.pop(book, None)
         self.dropped_books.add(book)
 
-    def ask(self, book: str, records: Sequence[Event]) -> list[Event]:
+    def ask(self, batch: BookBatch) -> list[Event]:
         """Return the answers of a book's strategy to uncommitted records; none unless it is up to date and loaded."""
-        strategy = self.strategies.get(book)
-        if strategy is None or not strategy.runner.is_loaded or strategy.has_gap_before(records):
+        strategy = self.strategies.get(batch.book)
+        if strategy is None or not strategy.runner.is_loaded or strategy.has_gap_before(batch):
             return []
 
-        answers = strategy.ask(records, self._answer_time())
+        answers = strategy.ask(batch, self._answer_time())
         # New settings among the records may bring a user's code. The worker's group of built-in rules has then dropped
         # the book, and a child process answers for it.
-        return [] if book in self.dropped_books else answers
+        return [] if batch.book in self.dropped_books else answers
 
-    def must_read_log(self, book: str, batch: JournalBatch) -> bool:
-        """Return whether `feed` would have to read from the log for this batch of a book's records."""
-        strategy = self.strategies.get(book)
+    def may_read_log(self, batch: BookBatch) -> bool:
+        """Return whether `feed` may have to read from the log for this batch."""
+        strategy = self.strategies.get(batch.book)
         if strategy is None:  # it would be restored first
-            return book not in self.dropped_books
-        if strategy.has_gap_before(batch.records):
+            return batch.book not in self.dropped_books
+        if strategy.has_gap_before(batch):
             return True
         # After old records, the strategy reads to the journal's end before it answers.
-        return batch.records[-1].observed_at < self._clock() - BEHIND_NS
+        return batch.last_observed_at < self._clock() - BEHIND_NS
 
-    def process(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> None:
-        """Pass each batch to the strategy of the book that it names, and publish the answers; see `feed`."""
+    def process(self, batches: Iterable[BookBatch], starting: Iterable[str] = ()) -> None:
+        """Pass each batch to its book's strategy, and publish the answers; see `feed`."""
         self.publish_and_save(self.feed(batches, starting))
 
-    def feed(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> list[BookStrategy]:
-        """Pass each batch to the strategy of the book that it names. Return the strategies that may have answers.
+    def feed(self, batches: Iterable[BookBatch], starting: Iterable[str] = ()) -> list[BookStrategy]:
+        """Pass each batch to its book's strategy. Return the strategies that may have answers.
 
         The books in `starting` are restored and brought up to date even if they have no batch.
         """
         # A book must recover if it is not running yet, or if records are missing before its batch.
         advanced = set[str]()
         recovering = set(starting)
-        for book, batch in batches:
-            strategy = self.strategies.get(book)
-            if strategy is None:
-                recovering.add(book)
-            elif batch.records[-1].seq > strategy.committed_seq:
-                if strategy.feed(batch):
-                    advanced.add(book)
-                else:
+        for book, book_batches in join_by_book(batches):
+            if strategy := self.strategies.get(book):
+                seq_before = strategy.committed_seq
+                if not strategy.feed(book_batches):
                     recovering.add(book)
+                elif strategy.committed_seq > seq_before:
+                    advanced.add(book)
+            elif book not in self.dropped_books and any(batch.records() for batch in book_batches):
+                recovering.add(book)
         self._restore(recovering - {*self.strategies, *self.dropped_books})
 
         # A book that recovers or is far behind reads to the journal's end first, so that its answer is not stale.
         stale_before = self._clock() - BEHIND_NS
-        far_behind = {strategy.name for strategy in self._running(advanced) if strategy.now < stale_before}
+        answering = (strategy for strategy in self._running(advanced) if strategy.runner.has_answers)
+        far_behind = {strategy.name for strategy in answering if strategy.now < stale_before}
         self._catch_up(recovering | far_behind)
         return self._running(advanced | recovering)
 
@@ -284,10 +304,10 @@ class StrategyGroup:
             return
 
         start_offset = min(strategy.next_offset for strategy in behind)
-        for book, batch in split_by_book(self._log.read(start_offset)):
-            strategy = self.strategies.get(book) if book in books else None
+        for book, batches in join_by_book(batch for batch in self._log.read(start_offset) if batch.book in books):
+            strategy = self.strategies.get(book)
             if strategy and not strategy.runner.has_ended:
-                is_fed = strategy.feed(batch)
+                is_fed = strategy.feed(batches)
                 if not is_fed:
                     log.critical("strategy stopped: journal records are missing", extra={"book": book})
                     self.drop(book)
@@ -336,8 +356,8 @@ class StrategyGroup:
 class StrategyRequest:
     """Uncommitted records on their way to a strategy's process, and its answers once it is `done`."""
 
-    def __init__(self, records: Sequence[Event]) -> None:
-        self.records = records
+    def __init__(self, batch: BookBatch) -> None:
+        self.batch = batch
         self.answers: list[Event] = []
         self.done = threading.Event()
 
@@ -359,36 +379,50 @@ class IsolatedStrategy:
         self._clock = clock
         self._process: StrategyProcess | None = None
 
-        self._queued_batches = deque[JournalBatch](maxlen=MAX_WAITING)
+        self._queued_batches = deque[BookBatch](maxlen=MAX_WAITING)
         self._request: StrategyRequest | None = None
         """The request that the process has yet to answer."""
         self._is_up_to_date = False
+        self._idle_period = IdlePeriod()
+        """The records that need not wake the thread. There are none while it works, because they may then change."""
         self._wake = threading.Event()
         self._stopping = threading.Event()
 
         self._reasons_not_to_load: dict[str, str] = {}
         """Why code must not be loaded again, by the digests of its files."""
-        self._last_crash_seq = -1
-        """The last journal record that the previous process had completed when it was lost."""
+        self._last_crash_seqs = range(0)
+        """The journal records that the previous process was working on when it was lost."""
         self._warnings: list[Event] = []
         """Warnings about lost processes, which are published when the next one starts."""
 
-    def enqueue(self, batch: JournalBatch) -> None:
+    def enqueue(self, batch: BookBatch) -> None:
         """Hand over committed records without waiting."""
         self._queued_batches.append(batch)
-        self._wake.set()
+        if not self._can_wait(batch):
+            self._wake.set()
 
-    def ask(self, records: Sequence[Event]) -> StrategyRequest | None:
+    def ask(self, batch: BookBatch) -> StrategyRequest | None:
         """Hand over uncommitted records without waiting, and return the request that will receive the answers.
 
-        Return None if the process is still starting, or has not answered the previous request.
+        Return None if the process is still starting, has not answered the previous request, or would have no answer.
         """
-        if self._request or not self._is_up_to_date:
+        if self._request or not self._is_up_to_date or self._can_wait(batch):
             return None
-        request = StrategyRequest(records)
+        request = StrategyRequest(batch)
         self._request = request
         self._wake.set()
         return request
+
+    def _can_wait(self, batch: BookBatch) -> bool:
+        """Return whether the strategy has nothing to do for a batch, and there is room for it to wait in the queue."""
+        if self._process is None or batch.last_seq - self._process.seq > MAX_GATHERED_RECORDS:
+            return False
+        if len(self._queued_batches) > MAX_WAITING // 2:
+            return False
+        try:
+            return self._idle_period.covers(batch.encoded.lines)
+        except UNREADABLE:
+            return False
 
     def stop(self) -> None:
         """Ask the book's strategy process to save its state and exit. Does not wait."""
@@ -431,14 +465,16 @@ class IsolatedStrategy:
             self._feed_until_stopped(StrategyGroup(strategy_log, self._clock, lambda _: process))
         except ProcessLostError as error:
             # A user's code that hangs, or crashes twice at the same record, would do so at every attempt.
-            is_repeated_crash = process.seq == self._last_crash_seq
+            # Each process gets the records in other batches, so the same record shows as an overlap.
+            crash_seqs = range(process.seq + 1, max(process.sent_seq, process.seq + 1) + 1)
+            is_repeated_crash = crash_seqs.start in self._last_crash_seqs or self._last_crash_seqs.start in crash_seqs
             if process.code_digests and (error.has_hung or is_repeated_crash):
                 self._reasons_not_to_load[process.code_digests] = str(
                     error
                 )  # the next process refuses to load this code
             elif not is_repeated_crash:  # the operator is warned only of the first crash at a record
                 self._warnings.append(self._restart_warning(error))
-            self._last_crash_seq = process.seq
+            self._last_crash_seqs = crash_seqs
             raise
         finally:
             self._is_up_to_date = False
@@ -463,25 +499,30 @@ class IsolatedStrategy:
 
         while not group.dropped_books:
             is_last_round = self._stopping.is_set()  # read first, so that all batches before the stop are processed
+            self._idle_period = IdlePeriod()
             self._wake.clear()
 
             # The request is read before the queue, so that all batches from before it are processed before it.
             request = self._request
             batches = [self._queued_batches.popleft() for _ in range(len(self._queued_batches))]
-            if group.strategies[self._book].should_retry_loading(batches):
+            strategy = group.strategies[self._book]
+            if strategy.should_retry_loading(batches):
                 # Code that hung or crashed gets another try. The next process reads these batches from the log.
                 self._reasons_not_to_load.clear()
                 return
-            group.process((self._book, batch) for batch in batches)
+            group.process(batches)
 
             if request:
-                request.answers = group.ask(self._book, request.records)
+                request.answers = group.ask(request.batch)
                 self._request = None
                 request.done.set()
 
             if is_last_round:
                 break
-            self._wake.wait(1.0)
+            # A strategy that is ahead has work at the next commit: it publishes the answers that have missed it.
+            if not strategy.is_ahead:
+                self._idle_period = strategy.runner.idle_period
+            self._wake.wait(GATHER_S)
 
         # The book has ended or the worker stops, so no further process starts.
         self._stopping.set()
@@ -527,11 +568,11 @@ class Strategies:
 
         If the commit fails, call only `save` and `close`.
         """
-        batches = list(split_by_book([JournalBatch(records, next_offset=0)]))  # they have no offset yet
+        batches = split_by_book(records, next_offset=0)  # they have no offset yet
 
         # The processes are asked first, so that they work while the built-in rules do.
-        requests = [self._isolated[book].ask(batch.records) for book, batch in batches if book in self._isolated]
-        answers = [answer for book, batch in batches for answer in self.built_in.ask(book, batch.records)]
+        requests = [self._isolated[batch.book].ask(batch) for batch in batches if batch.book in self._isolated]
+        answers = [answer for batch in batches for answer in self.built_in.ask(batch)]
 
         # A process that answers too late publishes its answers on `targets` instead.
         deadline_s = time.monotonic() + ASK_S
@@ -540,23 +581,22 @@ class Strategies:
                 answers += request.answers
         return answers
 
-    def process_without_reading(self, committed: JournalBatch) -> bool:
-        """Process committed records, unless that takes reading from the log. Return whether they were processed."""
-        if any(self.built_in.must_read_log(book, batch) for book, batch in split_by_book([committed])):
+    def process_without_reading(self, committed: Sequence[BookBatch]) -> bool:
+        """Process committed records, unless that may take reading from the log. Return whether they were processed."""
+        if any(map(self.built_in.may_read_log, committed)):
             return False
-        self.process([committed])
+        self.process(committed)
         return True
 
-    def process(self, committed: Iterable[JournalBatch]) -> None:
+    def process(self, committed: Sequence[BookBatch]) -> None:
         """Run the strategies on newly committed records. Raises what the log raises; the state is then unusable."""
-        batches = list(split_by_book(committed))
-        self.built_in.process(batches)
-        self.forward_to_processes(batches)
+        self.built_in.process(committed)
+        self.forward_to_processes(committed)
 
-    def forward_to_processes(self, batches: Iterable[tuple[str, JournalBatch]]) -> None:
-        """Queue each batch for the process of the book that it names, if that book has a user's code."""
-        for book, batch in batches:
-            isolated = self._isolated.get(book)
+    def forward_to_processes(self, batches: Iterable[BookBatch]) -> None:
+        """Queue each batch for its book's process, if the book has a user's code."""
+        for batch in batches:
+            isolated = self._isolated.get(batch.book)
             if isolated:
                 isolated.enqueue(batch)
 
@@ -588,13 +628,3 @@ class Strategies:
         for isolated in self._isolated.values():
             isolated.thread.join(max(deadline_s - time.monotonic(), 0.0))
             isolated.kill()
-
-
-def split_by_book(batches: Iterable[JournalBatch]) -> Iterator[tuple[str, JournalBatch]]:
-    """Yield, for each batch and each book in it, the book's name and a batch of only its records."""
-    for records, next_offset in batches:
-        records_by_book: dict[str, list[Event]] = {}
-        for record in records:
-            records_by_book.setdefault(record.book, []).append(record)
-        for book, book_records in records_by_book.items():
-            yield book, JournalBatch(book_records, next_offset)

@@ -216,6 +216,7 @@ class SimulatedStrategyProcess(StrategyRunner):
     """Stands in for the child process of a user's strategy. It may be slow, and may die before it answers."""
 
     code_digests = ""
+    sent_seq = 0
 
     def __init__(self, kernel: Kernel, errors: Errors, name: str, _ban_reasons: Mapping[str, str]) -> None:
         super().__init__(name)

@@ -174,6 +174,8 @@ class Desk:
         # Caches
         self.cached_equity = ZERO
         self.equity_cached_at_seq = 0
+        self.last_awaited_index = 0
+        """The instrument whose live bar was last found missing. The next search for one starts there."""
         self._cached_equal_share_pct = 0.0
         self._equal_share_cached_at = -1
         self._cache: dict[object, Any] = {}

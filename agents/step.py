@@ -138,7 +138,7 @@ def pass_price_to_stages(
 
     # Live bars arrive one by one, and a decision waits for all that have ended. It is due once the last has come.
     is_waiting_for_bars = desk.bars_due_at != 0
-    if is_waiting_for_bars and closed_bars and not ingestion.are_bars_due(desk, desk.instruments):
+    if is_waiting_for_bars and closed_bars and not ingestion.is_any_bar_due(desk):
         agenda.decide_by(desk, desk.now)
 
 

@@ -151,10 +151,6 @@ def _update_peaks(desk: Desk, until: int) -> None:
 
     The marks of the last 24 hours are a queue of (time slot, equity), highest first. A slot is `SLOT_NS` long.
     """
-    # While bars or fills of this moment are missing, equity mixes old prices with new ones and may show a false peak.
-    if desk.has_late_bars and (are_bars_due(desk, desk.active_instruments) or are_fills_due(desk)):
-        return
-
     state = desk.breakers
     window = state.recent_peaks
     has_rolling_limit = desk.book.breakers.max_rolling_loss_pct
@@ -163,6 +159,10 @@ def _update_peaks(desk: Desk, until: int) -> None:
     # Usually equity is no new high, neither of all time nor of the rolling window's present time slot.
     is_within_peak = state.equity <= state.peak_equity
     if is_within_peak and (not has_rolling_limit or is_within_slot_high(window, last_slot, state.equity)):
+        return
+
+    # While bars or fills of this moment are missing, equity mixes old prices with new ones and may show a false peak.
+    if desk.has_late_bars and (are_bars_due(desk, desk.active_instruments) or are_fills_due(desk)):
         return
 
     peak_before = state.peak_equity

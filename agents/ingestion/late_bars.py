@@ -57,10 +57,26 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
     In a backtest, all bars that end together arrive together. Live bars come one by one, a little after their end. The
     book waits for them briefly, so that it decides on the same data as its backtest.
     """
+    return _first_with_due_bar(desk, instrument_names) is not None
+
+
+def is_any_bar_due(desk: Desk) -> bool:
+    """Return whether a decision should wait for a live bar of any of the book's instruments."""
+    # Each arriving bar asks this. The search resumes where it last ended, or it would pass all earlier bars each time.
+    start = desk.last_awaited_index
+    instrument = _first_with_due_bar(desk, desk.instrument_ids[start:] + desk.instrument_ids[:start])
+    if instrument is None:
+        return False
+    desk.last_awaited_index = instrument.index
+    return True
+
+
+def _first_with_due_bar(desk: Desk, instrument_names: Iterable[str]) -> InstrumentState | None:
+    """Return the first of these instruments whose live bar a decision should wait for, if there is one."""
     # This is the newest live bar of any instrument. A book that has had none never waits.
     newest_bar_end, newest_bar_arrival = desk.live_bar
     if newest_bar_end == 0:
-        return False
+        return None
 
     bar_ns = desk.bar_s * NS_PER_S
     max_wait_ns = grace_ns(desk.bar_s)
@@ -77,7 +93,7 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
         last_closed_bar_end_s = market.closed_until  # 0 before the first bar
         may_be_catching_up = is_just_after_downtime and last_closed_bar_end_s != 0
         if may_be_catching_up and trading_ns_between(last_closed_bar_end_s * NS_PER_S, caught_up_at) >= bar_ns:
-            return True
+            return instrument
 
         # Only a feed of live bars is awaited. One that also missed the previous bar must not delay every decision.
         sends_live_bars = market.bar_delay != 0  # only a live bar is observed after its end
@@ -91,10 +107,10 @@ def are_bars_due(desk: Desk, instrument_names: Iterable[str]) -> bool:
 
         # Its bar has just ended, or another instrument's bar has just arrived and is newer than its last price.
         if is_bar_due(instrument, desk.bar_s, desk.now):
-            return True
+            return instrument
         if has_other_bar_just_arrived and trading_ns_between(market.priced_at, newest_bar_end) > 0:
-            return True
-    return False
+            return instrument
+    return None
 
 
 def are_fills_due(desk: Desk) -> bool:

@@ -12,7 +12,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.ingestion.bars import NO_SOURCE, candles_in, is_valid_revision
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
-from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
+from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due, is_any_bar_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
 from quorum.agents.ingestion.texts import recheck_price_claims
 from quorum.agents.instrument import InstrumentState
@@ -24,6 +24,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 __all__ = [
     "are_bars_due",
+    "is_any_bar_due",
     "is_late_tick",
     "is_moment_incomplete",
     "on_corporate_action",
@@ -48,7 +49,7 @@ def on_event(desk: Desk, event: Event) -> Sequence[NewsVetted]:
 
 def is_moment_incomplete(desk: Desk) -> bool:
     """Return whether a live bar of this moment, or a paper fill at its price, has yet to arrive."""
-    if are_bars_due(desk, desk.instruments):
+    if is_any_bar_due(desk):
         return True
 
     # Until that fill, equity may include only one side of a new hedge. That matters only if a breaker watches losses.

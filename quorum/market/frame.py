@@ -4,10 +4,11 @@ A live frame contains one event, a replayed one tens of thousands. Where frames 
 this for every agent.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import chain, repeat
-from typing import Any, Literal, NamedTuple, override
+from itertools import chain, compress, repeat
+from operator import attrgetter
+from typing import Literal, NamedTuple, override
 
 import numpy as np
 import numpy.typing as npt
@@ -36,11 +37,13 @@ MAX_NUMBER_DIGITS = 19
 _SIDES: tuple[Literal["unknown", "buy", "sell"], ...] = ("unknown", "buy", "sell")
 _SIGNS = {"unknown": 0.0, "buy": 1.0, "sell": -1.0}
 _KINDS: dict[type[Event], int] = {BarClosed: BAR, TradeTicked: TRADE, QuoteTicked: QUOTE}
-_VALUES_OF: dict[type[Event], Callable[[Any], tuple[float, ...]]] = {
-    BarClosed: lambda bar: (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.interval_ns),
-    TradeTicked: lambda trade: (trade.price, trade.size, _SIGNS[trade.side], 0.0, 0.0, 0.0),
-    QuoteTicked: lambda quote: (quote.bid, quote.ask, quote.bid_size, quote.ask_size, 0.0, 0.0),
+_FIELDS_OF: dict[type[Event], tuple[str, ...]] = {
+    BarClosed: ("open", "high", "low", "close", "volume", "interval_ns"),
+    TradeTicked: ("price", "size", "side"),
+    QuoteTicked: ("bid", "ask", "bid_size", "ask_size"),
 }
+"""The fields of each market event that make up the values of its row. Zeros follow them."""
+_READ_FIELDS = {event_type: attrgetter(*fields) for event_type, fields in _FIELDS_OF.items()}
 
 
 def kind_name(kind: int, interval_ns: int) -> str:
@@ -254,12 +257,12 @@ class EventFrame(Frame):
         self._events = events
         self.instruments = instruments
         self.series = {}
-        self.kind = np.array([_KINDS[type(event)] for event in events], np.int64)
-        self.instrument = np.array([index[event.key] for event in events], np.int64)
-        self.occurred_at = np.array([event.occurred_at for event in events], np.int64)
-        self.observed_at = np.array([event.observed_at for event in events], np.int64)
-        values = chain.from_iterable([_VALUES_OF[type(event)](event) for event in events])
-        self.values = np.fromiter(values, np.float64, WIDTH * len(events)).reshape(-1, WIDTH)
+        count = len(events)
+        self.kind = np.fromiter(map(_KINDS.__getitem__, map(type, events)), np.int64, count)
+        self.instrument = np.fromiter([index[event.key] for event in events], np.int64, count)
+        self.occurred_at = np.fromiter([event.occurred_at for event in events], np.int64, count)
+        self.observed_at = np.fromiter([event.observed_at for event in events], np.int64, count)
+        self.values = _values_of(events, self.kind)
 
     def __getattr__(self, name: str) -> object:
         """Fill in the remaining columns when the first of them is read. Python calls this only for an unset one."""
@@ -288,9 +291,30 @@ class EventFrame(Frame):
 
 def row_of(event: Event, instrument: int) -> Row:
     """Return a market event as a row, given the index of its instrument."""
-    values = _VALUES_OF[type(event)](event)
+    if type(event) is TradeTicked:
+        values = [float(event.price), float(event.size), _SIGNS[event.side], 0.0, 0.0, 0.0]
+    else:
+        values = [*map(float, _READ_FIELDS[type(event)](event)), 0.0, 0.0][:WIDTH]
     number, id = _number_and_id(event)
-    return _KINDS[type(event)], instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id
+    return _KINDS[type(event)], instrument, number, event.occurred_at, event.observed_at, values, id
+
+
+def _values_of(events: Sequence[Event], kinds: Ints) -> Floats:
+    """Return the values of market events' rows. They are read column by column, which runs no Python code per row."""
+    values = np.zeros((len(events), WIDTH))
+    for event_type, kind in _KINDS.items():
+        is_of_kind = kinds == kind
+        count = np.count_nonzero(is_of_kind)
+        if count == 0:
+            continue
+
+        rows = slice(None) if count == len(events) else is_of_kind
+        events_of_kind = events if count == len(events) else list(compress(events, is_of_kind.tolist()))
+        for column, field in enumerate(_FIELDS_OF[event_type]):
+            items = map(attrgetter(field), events_of_kind)
+            numbers = map(_SIGNS.__getitem__, items) if field == "side" else items
+            values[rows, column] = np.fromiter(numbers, np.float64, count)
+    return values
 
 
 def _depths_of(events: Sequence[Event]) -> Depths | None:
@@ -307,7 +331,7 @@ def _number_and_id(event: Event) -> tuple[int, str]:
     """Return the source's number of a market event, and its id, which is empty if it is derived from that number."""
     interval_ns = event.interval_ns if type(event) is BarClosed else 0
     source, _, tail = event.id.rpartition("/")
-    if source == f"{event.key}/{kind_name(_KINDS[type(event)], interval_ns)}":
+    if source.startswith(event.key) and source == f"{event.key}/{kind_name(_KINDS[type(event)], interval_ns)}":
         is_number = tail.isascii() and tail.isdecimal() and len(tail) <= MAX_NUMBER_DIGITS
         if is_number and (tail[0] != "0" or tail == "0") and int(tail) <= MAX_NUMBER:
             return int(tail), ""

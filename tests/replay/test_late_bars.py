@@ -5,11 +5,13 @@ from operator import attrgetter
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.ingestion import late_bars
 from quorum.books.files import load_book
 from quorum.connectors.voters import offline_voters
 from quorum.market.frame import Frame
@@ -249,3 +251,17 @@ def test_a_loss_beside_a_silent_position_counts_although_a_fill_comes_before_the
     run = Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))]))
     list(run)
     assert run.desk.restriction_on(run.desk.instruments[BTC], "stop", "close") == "drawdown"
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_live_bar_is_not_checked_against_all_that_came_before_it(step: int) -> None:
+    names = tuple(f"S{number}/USD@x" for number in range(100))
+    book = parse_book({"name": "wide", "instruments": [{"id": name} for name in names], "mark_every_min": 1})
+    bars = [
+        replace(bar(minute, 100.0, key=name), observed_at=at(minute) + delay_ms * NS_PER_MS)
+        for minute in range(1, 5)
+        for delay_ms, name in enumerate(names[::step], 1)
+    ]
+    with patch.object(late_bars, "grace_ns", wraps=late_bars.grace_ns) as grace_ns:
+        Backtest(book, Data([Frame.of_events(bars, names)])).complete()
+    assert grace_ns.call_count < 10 * len(bars)

@@ -371,7 +371,7 @@ class BookRunner:
         therefore renewed with the sequencer's regular clock event, and in a backlog after `MAX_SUMMARY_AGE` records.
         """
         summarized = self._summarized
-        if summarized is None or summarized.bars_needed > 0:
+        if summarized is None or (summarized.bars_needed > 0 and summarized.bars_needed != self.bars_needed):
             return None
         if self.now // TICK_NS != summarized.observed_at // TICK_NS or self.seq - summarized.seq > MAX_SUMMARY_AGE:
             return None

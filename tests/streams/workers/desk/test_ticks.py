@@ -39,11 +39,10 @@ def test_a_book_that_stops_after_skipped_ticks_reports_the_last_of_them() -> Non
 
 
 def summarized(journal: list[Event]) -> BookRunner:
-    """Return a warm book that has reported a summary after its tenth record, and then got the rest."""
+    """Return a book that has reported a summary after its tenth record, and then got the rest."""
     runner = BookRunner(journal[0].book)
     runner.feed(journal[:10])
-    with patch.object(BookRunner, "bars_needed", 0):
-        runner.progress_report()
+    runner.progress_report()
     runner.feed(journal[10:])
     return runner
 

@@ -102,6 +102,10 @@ format: .venv/.ready ## Format the code and apply ruff's automatic fixes
 bench: .venv/.ready .venv-peers/.ready .venv-crosscheck/.ready ## Time Quorum beside other engines; fails if they trade differently, or if it makes more calls
 	@$(PY) -m benchmarks.speed
 
+.PHONY: bench-live
+bench-live: java .venv/.ready .venv-peers/.ready #: Time live trading on Kafka beside Quix Streams; OPTIONS=--help lists the cases
+	@$(PY) -m benchmarks.live $(OPTIONS)
+
 .PHONY: ports
 ports: .venv/.ready .venv-ports/.ready #: Compare the library's strategies with their originals, fill by fill
 	@$(PY) -m benchmarks.ports && $(PY) -m benchmarks.scenarios

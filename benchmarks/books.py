@@ -22,7 +22,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
+from benchmarks.live.cluster import local_broker, namespace, worker_environment
+from benchmarks.live.usage import cpu_seconds
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.market import TradeTicked
@@ -140,7 +141,6 @@ def measure(
         log = stack.enter_context((folder / "live.log").open("wb"))
         live = subprocess.Popen(  # noqa: S603 - our own program
             [sys.executable, "-m", "quorum.cli", "live", *files, "--yes"],
-            cwd=ROOT,
             env=worker_environment(kafka),
             stdout=log,
             stderr=log,
@@ -188,7 +188,7 @@ def main() -> None:
     parser.add_argument("--patience", type=float, default=PATIENCE_S, help="seconds to wait for the books to be ready")
     arguments = parser.parse_args()
     with ExitStack() as stack:
-        bootstrap = arguments.bootstrap or stack.enter_context(warm_broker())
+        bootstrap = arguments.bootstrap or stack.enter_context(local_broker())
         load = arguments.ticks_per_s, arguments.seconds, arguments.patience
         results = [measure(bootstrap, books, *load) for books in sorted(arguments.books)]
     _print(results, arguments.ticks_per_s)

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
-from benchmarks.live import namespace
+from benchmarks.live.cluster import namespace
 from deploy.kafka.broker import Broker
 from quorum.schemas.base import Event
 from quorum.streams.transports.kafka.publisher import KafkaPublisher

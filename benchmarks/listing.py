@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from playwright.sync_api import Browser, expect
 
 from benchmarks.chart import PROBE, QUORUM
-from benchmarks.live import cpu_seconds
+from benchmarks.live.usage import cpu_seconds
 from quorum.schemas.base import NS_PER_S
 from tests.support.api.prices import daily_csv
 from tests.support.browser.browsing import card, chromium, new_page

@@ -25,7 +25,7 @@ from pathlib import Path
 from random import Random
 from shutil import rmtree
 from tempfile import mkdtemp
-from threading import Event, Thread
+from threading import Thread
 from typing import Any
 from unittest.mock import patch
 from urllib.request import Request, urlopen
@@ -33,7 +33,8 @@ from urllib.request import Request, urlopen
 import numpy as np
 import orjson
 
-from benchmarks.live_load import FLIP_HZ, FLIPS, answered_bars, book_file, flip, tick
+from benchmarks.live.flips import FLIP_HZ, FLIPS, answered_bars, book_file, flip, tick
+from benchmarks.repeating import repeating
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
@@ -108,24 +109,6 @@ def written(path: Path, **settings: object) -> str:
     """Write settings as JSON, which is YAML too, and return the path."""
     path.write_bytes(orjson.dumps(settings))
     return str(path)
-
-
-@contextmanager
-def repeating(step: Callable[[], object], pause_s: float) -> Iterator[None]:
-    """Repeat a step in a thread until the block ends."""
-
-    def repeat() -> None:
-        while not is_over.wait(pause_s):
-            step()
-
-    is_over = Event()
-    thread = Thread(target=repeat)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
 
 
 @contextmanager
@@ -525,7 +508,7 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
 
 
 def play_load(log: EmbeddedLog) -> list[float]:
-    """Send the load of `benchmarks.live`. Return the ms from each bar's due time until a reader has its first order."""
+    """Send ticks and flipping bars. Return the ms from each bar's due time until a reader has its first order."""
     publisher = log.publisher()
     orders = log.tail(ORDERS)
     read_at = dict[int, dict[str, int]]()

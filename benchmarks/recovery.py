@@ -12,7 +12,7 @@ import argparse
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
@@ -24,15 +24,14 @@ from confluent_kafka.admin import AdminClient
 from rich.console import Console
 from rich.progress import track
 
-from benchmarks.live import PATIENCE_S, namespace, worker_environment
-from benchmarks.live_load import FLIPS, LOAD, book_file, flip, tick
+from benchmarks.live.cluster import expect, namespace, worker_environment
+from benchmarks.live.flips import FLIPS, LOAD, book_file, flip, tick
 from deploy.kafka.broker import Broker
 from quorum.books.files import load_book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
-from quorum.streams.transports.kafka.cluster import wait_until
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, read_events
 from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -112,12 +111,6 @@ def live(kafka: Kafka, entries: int) -> None:
 def await_desk(kafka: Kafka, at: int) -> None:
     """Wait until the desk has passed a time, in ns."""
     expect("the desk", lambda: newest_progress(kafka, PARTITION, [BOOK])[BOOK].observed_at > at)
-
-
-def expect(what: str, is_there: Callable[[], bool]) -> None:
-    """Wait for a condition, or end the benchmark."""
-    if not wait_until(is_there, PATIENCE_S):
-        raise SystemExit(f"waited {PATIENCE_S:g} s for {what}; measure on an idle machine")
 
 
 def delete_groups(kafka: Kafka) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from benchmarks.live import namespace
+from benchmarks.live.cluster import namespace
 from deploy.kafka.broker import Broker
 from quorum.connectors.store.protocol import FolderStore
 from quorum.lake.format.kafka_record import KafkaRecord, packed

@@ -9,7 +9,6 @@ year and over so many.
 
 import argparse
 import csv
-import logging
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -40,7 +39,7 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from tests.support.pinned import pinned
 from tests.support.replay.calls import FIVE_BREAKERS, MOST_CALLS, calls
-from tests.support.s3 import new_lake, s3_client
+from tests.support.s3 import moto_server, new_lake, s3_client
 
 WITH_PANDAS = HERE.parent / ".venv-crosscheck/bin/python"
 """It has both Quorum and pandas."""
@@ -166,13 +165,7 @@ class Cases:
     @cached_property
     def _s3_server(self) -> str:
         """The URL of an S3 double in this process, whose time is not counted."""
-        from moto.server import ThreadedMotoServer  # noqa: PLC0415 - slow to import
-
-        logging.getLogger("werkzeug").setLevel(logging.ERROR)
-        server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
-        server.start()
-        self._stack.callback(server.stop)
-        return "http://{}:{}".format(*server.get_host_and_port())
+        return self._stack.enter_context(moto_server())
 
     # Bars
 

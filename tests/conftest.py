@@ -2,7 +2,6 @@
 
 import atexit
 import gc
-import logging
 import os
 import pkgutil
 import secrets
@@ -20,7 +19,7 @@ from hypothesis.internal.conjecture import providers
 from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import VARIABLES, WITHHELD, keys_in
 from tests.support.realdata import MISSING_DATA, REAL_DATA
-from tests.support.s3 import new_lake
+from tests.support.s3 import moto_server, new_lake
 from tests.support.seaweedfs import NO_SEAWEEDFS, running_seaweedfs
 from tests.support.tiers import sized
 
@@ -152,14 +151,8 @@ def s3_server(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="session")
 def moto() -> Iterator[str]:
     """Run a double of AWS in this process and yield its URL."""
-    from moto.server import ThreadedMotoServer  # noqa: PLC0415 - slow to import, and few tests need it
-
-    logging.getLogger("werkzeug").setLevel(logging.ERROR)
-    server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
-    server.start()
-    host, port = server.get_host_and_port()
-    yield f"http://{host}:{port}"
-    server.stop()
+    with moto_server() as url:
+        yield url
 
 
 @pytest.fixture

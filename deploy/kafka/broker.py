@@ -318,9 +318,11 @@ def _interrupt(_number: int, _frame: object) -> None:
 
 
 @contextmanager
-def running(command: Sequence[str], output: IO[bytes] | None = None) -> Iterator[subprocess.Popen[bytes]]:
+def running(
+    command: Sequence[str], output: IO[bytes] | None = None, environment: Mapping[str, str] | None = None
+) -> Iterator[subprocess.Popen[bytes]]:
     """Run a command until the block ends. In its own session, it gets one signal, and ends before the broker does."""
-    with subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True) as process:
+    with subprocess.Popen(command, stdout=output, stderr=output, env=environment, start_new_session=True) as process:
         try:
             yield process
         finally:

@@ -1,7 +1,10 @@
 """Lakes and clients on the S3 servers of the tests."""
 
+import logging
 import os
 import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +16,20 @@ from tests.support.seaweedfs import KEY_ID, SECRET
 def on_servers(*names: str) -> pytest.MarkDecorator:
     """Return the mark that runs a test on these S3 servers; by default on moto and on SeaweedFS."""
     return pytest.mark.parametrize("s3_server", names or ("moto", "seaweedfs"), indirect=True)
+
+
+@contextmanager
+def moto_server() -> Iterator[str]:
+    """Run a double of AWS in this process and yield its URL."""
+    from moto.server import ThreadedMotoServer  # noqa: PLC0415 - slow to import, and few tests need it
+
+    logging.getLogger("werkzeug").setLevel(logging.ERROR)
+    server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
+    server.start()
+    try:
+        yield "http://{}:{}".format(*server.get_host_and_port())
+    finally:
+        server.stop()
 
 
 def new_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:

@@ -1,7 +1,7 @@
-"""Load of the live benchmark: trades that rarely have an effect, and bars that each cause an order."""
+"""Load for measuring latency: trades that rarely have an effect, and bars that each cause an order."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import yaml
@@ -28,8 +28,8 @@ def wanted(bar, last, fast=ema(1), slow=ema(2)):
 """
 
 
-def book_file(path: Path, *, has_own_rule: bool = False) -> Path:
-    """Write a book that trades on every bar of the flipping instruments, and rarely on the load.
+def book_file(path: Path, *, has_own_rule: bool = False, ticking: Sequence[str] = (LOAD,)) -> Path:
+    """Write a book that trades on every bar of the flipping instruments, and rarely on the `ticking` ones.
 
     Its rule is the library's, or the same in a user's file, which runs in a process of its own.
     """
@@ -40,7 +40,7 @@ def book_file(path: Path, *, has_own_rule: bool = False) -> Path:
     book = {
         "name": "bench",
         "cash": 100_000_000,
-        "instruments": [{"id": name} for name in (LOAD, *FLIPS)],
+        "instruments": [{"id": name} for name in (*ticking, *FLIPS)],
         "features": {} if "rule" in strategy else {"ema_fast": 1, "ema_slow": 2},
         "strategy": strategy,
         "risk": {"order_quantity": 1, "max_position_pct": 1e6, "max_exposure_pct": 1e6},

@@ -1,0 +1,1 @@
+"""The benchmark of live trading on Kafka: `make bench-live`."""

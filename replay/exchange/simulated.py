@@ -51,9 +51,9 @@ class SimulatedExchange:
     def __init__(self, book: Book, costs: Callable[[VenueSettings, Instrument], Costs] = Costs) -> None:
         """Start without positions. `book.venue` sets costs and delays."""
         self._book = book
-        self._latency_ns = book.venue.latency_ms * NS_PER_MS
+        self.latency_ns = book.venue.latency_ms * NS_PER_MS
+        """How long an order takes to the venue, and an answer back to the book."""
         self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
-        self._with_limits = [index for index, each in enumerate(book.instruments) if each.price_limits_pct]
         self._start(empty_state([instrument.id for instrument in book.instruments]))
 
     def _start(self, state: ExchangeState) -> None:
@@ -99,18 +99,6 @@ class SimulatedExchange:
         orders = sum(len(self._state.held[index].orders) or 1 for index in self._with_orders)
         margined = len(self._clearing.watched) + len(self._margin_call.levels) + (self._state.check_by != NEVER)
         return orders + margined + self._carry.awaits_row
-
-    @property
-    def asked(self) -> frozenset[str]:
-        """The instruments whose market data must not be skipped; all of them until the first night is scheduled.
-
-        These are the instruments with open orders, positions or price limits, and the pairs that convert currencies.
-        """
-        if self._carry.awaits_row:
-            return frozenset(self._state.instruments)
-        clearing = self._clearing
-        asked = self._with_orders.union(clearing.positions, clearing.rates.converted_by, self._with_limits)
-        return frozenset(self._state.instruments[index] for index in asked)
 
     @property
     def doubt(self) -> float:
@@ -212,7 +200,7 @@ class SimulatedExchange:
         known_at = NEVER
         if self._dues:
             ends_at, _ = self._dues[0]
-            known_at = ends_at + self._latency_ns
+            known_at = ends_at + self.latency_ns
         state = self._state
         self.due = min(known_at, state.carry_at, state.judge_by, state.fund_by, state.check_by)
 
@@ -267,8 +255,8 @@ class SimulatedExchange:
             self._known.popitem(last=False)
 
         # A late order ends without a reason, which makes it an expiry. An empty reason means that it is accepted.
-        active_at = order.observed_at + self._latency_ns
-        known_at = active_at + self._latency_ns
+        active_at = order.observed_at + self.latency_ns
+        known_at = active_at + self.latency_ns
         is_late = 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
         reason = None if is_late else self._refusal(order, listing)
         if reason != "" or listing is None:
@@ -327,7 +315,7 @@ class SimulatedExchange:
 
     def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
         """Have an order end when a cancel that is sent at `sent_at` arrives, unless it ends by then anyway."""
-        arrives_at = sent_at + self._latency_ns
+        arrives_at = sent_at + self.latency_ns
         if arrives_at >= order.ends_at:
             return
         order.ends_at = arrives_at
@@ -573,7 +561,7 @@ class SimulatedExchange:
 
     def on_time(self, now: int) -> list[Event]:
         """Return the cancels and expiries that are known by `now`, in order of time, then payments and settlements."""
-        due = {index: self._listings[index] for at, index in self._dues if at + self._latency_ns <= now}
+        due = {index: self._listings[index] for at, index in self._dues if at + self.latency_ns <= now}
 
         # A bar that is held back may fill an order, so it is matched before that order ends.
         is_released = self._state.fund_by <= now or any(listing.held.unfunded_bar for listing in due.values())
@@ -583,7 +571,7 @@ class SimulatedExchange:
             (order.ends_at, order.arrival, order, listing)
             for listing in due.values()
             for order in listing.held.orders.values()
-            if order.ends_at + self._latency_ns <= now and not order.awaits_row
+            if order.ends_at + self.latency_ns <= now and not order.awaits_row
         ]
         events += [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
 
@@ -598,7 +586,7 @@ class SimulatedExchange:
             events += self._check_equity(now)
         if self._clearing.watched:
             self._review()
-            expired = [index for index, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]
+            expired = [index for index, (at, _) in self._clearing.watched.items() if at + self.latency_ns <= now]
             for index in expired:
                 events += self._settle(self._listings[index], now)
 

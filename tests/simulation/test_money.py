@@ -62,7 +62,7 @@ def test_a_paper_account_pays_what_a_replay_does_across_restarts(seed: int, monk
     orders = [each for each in events if isinstance(each, Order)]
     paper = PaperBook(book.name, book)
     for entry, progress in zip(journal, progress_of(book, journal, orders), strict=True):
-        paper.add_record(entry.seq, entry)
+        paper.add_records(entry.seq, [entry])
         for order in (each for each in orders if each.seq == entry.seq):
             paper.add_order(0, order, 0)
         paper.update_progress(progress)

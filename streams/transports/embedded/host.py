@@ -177,8 +177,7 @@ class TradingState:
         The account then runs its simulated exchange over those records.
         """
         account = self.account
-        for record in records:
-            account.add_record(0, record)  # 0 stands for the Kafka offset, here and below
+        account.add_records(0, records)  # 0 stands for the Kafka offset, here and below
         for event in emitted:
             topic = TOPIC_OF[type(event)]
             if topic == ORDERS:

@@ -19,9 +19,9 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from heapq import heappop, heappush
-from itertools import chain
-from operator import attrgetter, itemgetter
-from typing import cast
+from itertools import pairwise
+from operator import itemgetter
+from typing import NamedTuple, cast
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -29,7 +29,7 @@ from msgspec.structs import astuple, replace
 from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.output import printable
-from quorum.market.frame import Frame
+from quorum.market.frame import EventFrame, index_of
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -46,7 +46,7 @@ from quorum.schemas.events.execution import (
     ends_order,
 )
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -76,6 +76,13 @@ class Offsets(msgspec.Struct, frozen=True):
     books: int = 0
     fills: int = 0
     """Fills from this offset on may be generated again by reprocessing."""
+
+
+class _WaitingFrame(NamedTuple):
+    """A Kafka message of the journal that must be read again after a restore, until `last_seq` has been processed."""
+
+    offset: int
+    last_seq: int
 
 
 class PaperState(msgspec.Struct, frozen=True):
@@ -137,8 +144,10 @@ class PaperBook:
         """The last record that the desk has processed, according to its progress report."""
         self._desk_order_count = 0
         """How many orders and cancels the desk has sent up to that record."""
-        self._waiting_records = deque[tuple[int, Event]]()
-        """Journal records that the exchange has not processed yet, each after its Kafka offset."""
+        self._waiting_records: list[Event] = []
+        """Journal records that the exchange has not processed yet. They continue from `seq` without a gap."""
+        self._waiting_frames = deque[_WaitingFrame]()
+        """The Kafka messages that those records came in, oldest first."""
         self._waiting_orders: dict[str, tuple[int, Order]] = {}
         """Orders that the exchange has not processed yet, by id, each after its Kafka offset."""
         self._pending_answers: list[tuple[int, int, Answer]] = []
@@ -178,9 +187,9 @@ class PaperBook:
         """Whether another executor trades this live book, so that the paper account only counts its orders."""
         return self._is_live and (self._has_accounts or self.has_own_executor)
 
-    def _stop_simulating_if_own_executor(self, record: Event) -> None:
-        """Stop answering for good if a record shows that another executor trades the book."""
-        if self._is_live and not self.has_own_executor and shows_real_executor(record):
+    def _stop_simulating_if_own_executor(self, records: Iterable[Event]) -> None:
+        """Stop answering for good if any of these records shows that another executor trades the book."""
+        if self._is_live and not self.has_own_executor and any(map(shows_real_executor, records)):
             self.has_own_executor = True
             self.has_diverged = False
             self._pending_answers = []
@@ -195,31 +204,40 @@ class PaperBook:
 
     # Inputs
 
-    def add_record(self, offset: int, record: Event) -> None:
-        """Queue a journal record, read at Kafka's `offset`. Raises KafkaError if records before it are missing.
+    def add_records(self, offset: int, records: Sequence[Event]) -> None:
+        """Queue the book's records of the journal's frame at Kafka's `offset`. Raises KafkaError if any are missing.
 
-        If the record shows that the user's own executor trades the book, the simulation stops for good.
+        If a record shows that the user's own executor trades the book, the simulation stops for good.
         """
-        last_seq = self.seq
-        if self._waiting_records:
-            _, last_record = self._waiting_records[-1]
-            last_seq = last_record.seq
-
-        # A duplicate is ignored. So is all that follows a skipped record, because it will be read again.
-        if record.seq <= last_seq or self.reread_from is not None:
+        if self.reread_from is not None:  # all that follows a skipped record will be read again
             return
-        if record.seq > last_seq + 1:
-            raise KafkaError(
-                f"book {self.name}: entries are missing between {last_seq} and {record.seq}; "
-                "run `quorum ops lake restore`"
-            )
+        new_records = self._without_duplicates(records)
 
         # While the desk is behind, memory is bounded by leaving further records in Kafka.
-        if len(self._waiting_records) >= MAX_WAITING:
+        room = MAX_WAITING - len(self._waiting_records)
+        if len(new_records) > room:
             self.reread_from = offset
-            return
-        self._waiting_records.append((offset, record))
-        self._stop_simulating_if_own_executor(record)
+            del new_records[room:]
+
+        if new_records:
+            self._waiting_records += new_records
+            self._waiting_frames.append(_WaitingFrame(offset, new_records[-1].seq))
+            self._stop_simulating_if_own_executor(record for record in new_records if type(record) not in MARKET_EVENTS)
+
+    def _without_duplicates(self, records: Sequence[Event]) -> list[Event]:
+        """Return the records that follow those which are processed or waiting. Raises KafkaError at a gap."""
+        last_seq = self.seq + len(self._waiting_records)
+        new_records = []
+        for record in records:
+            if record.seq == last_seq + 1:
+                new_records.append(record)
+                last_seq += 1
+            elif record.seq > last_seq:
+                raise KafkaError(
+                    f"book {self.name}: entries are missing between {last_seq} and {record.seq}; "
+                    "run `quorum ops lake restore`"
+                )
+        return new_records
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:
         """Add an order or a cancel from the record at `offset`, written at `sent_at`. Duplicates are ignored."""
@@ -293,12 +311,12 @@ class PaperBook:
         """Return whether the next record is a settings change that the desk has answered, and the answer is missing."""
         if not self._waiting_records:
             return False
-        _, record = self._waiting_records[0]
-        return (
-            type(record) is BookChangeRequested
-            and record.seq <= self._desk_seq
-            and record.seq not in self._settings_answers
-        )
+        record = self._waiting_records[0]
+        return record.seq <= self._desk_seq and self._awaits_settings_answer(record)
+
+    def _awaits_settings_answer(self, record: Event) -> bool:
+        """Return whether a record is a settings change, and it is not known yet whether the desk has accepted it."""
+        return type(record) is BookChangeRequested and record.seq not in self._settings_answers
 
     @property
     def has_unexpected_orders(self) -> bool:
@@ -335,33 +353,42 @@ class PaperBook:
         for order in orders:
             orders_by_seq.setdefault(order.seq, []).append(order)
 
-        while self._waiting_records:
-            _, record = self._waiting_records[0]
-            if record.seq > self._desk_seq:
+        records = self._waiting_records[: self._desk_seq - self.seq]
+        seq_before = self.seq
+        for run in _runs_of(records, orders_by_seq):
+            if self._awaits_settings_answer(run[0]):
                 break
-            if type(record) is BookChangeRequested and record.seq not in self._settings_answers:
-                break  # the desk may accept or refuse the change, and its answer is still on its way
-            self._waiting_records.popleft()
+            self._process_run(run, orders_by_seq.get(run[-1].seq, ()))
+        self._forget_processed_records(self.seq - seq_before)
 
-            if type(record) is BookChangeRequested:
-                self._feed_buffered_market_events()  # they still fall under the old settings
-                self._apply_settings_answer(record.seq)
-            elif type(record) not in MARKET_EVENTS:
-                self._apply_record(record)
-            elif self._market_events_fed_ahead:  # the exchange has had this event already, from `advance_exchange`
-                self._market_events_fed_ahead -= 1
-            else:
-                self._buffered_market_events.append(record)
-            self.seq = record.seq
-            self.now = record.observed_at
+    def _process_run(self, run: Sequence[Event], orders: Sequence[Order]) -> None:
+        """Process consecutive market events, or a single other record, and then the `orders` that the last caused."""
+        record = run[-1]
+        if type(record) in MARKET_EVENTS:
+            # The exchange may have had the first of them already, from `advance_exchange`.
+            self._buffered_market_events += run[self._market_events_fed_ahead :]
+            self._market_events_fed_ahead = max(self._market_events_fed_ahead - len(run), 0)
+        elif type(record) is BookChangeRequested:
+            self._feed_buffered_market_events()  # they still fall under the old settings
+            self._apply_settings_answer(record.seq)
+        else:
+            self._apply_record(record)
+        self.seq = record.seq
+        self.now = record.observed_at
 
-            # An order must meet the prices that the desk saw when it decided.
-            if record.seq in orders_by_seq:
-                self._feed_buffered_market_events()
-                self._execute(orders_by_seq.pop(record.seq))
+        # An order must meet the prices that the desk saw when it decided.
+        if orders:
+            self._feed_buffered_market_events()
+            self._execute(orders)
 
-            # A book that was paused while its desk was down must open nothing as the desk catches up.
-            self._backdate_entry_cancels_to_command(record)
+        # A book that was paused while its desk was down must open nothing as the desk catches up.
+        self._backdate_entry_cancels_to_command(record)
+
+    def _forget_processed_records(self, count: int) -> None:
+        """Drop the first `count` waiting records, and the frames that have no waiting record left."""
+        del self._waiting_records[:count]
+        while self._waiting_frames and self._waiting_frames[0].last_seq <= self.seq:
+            self._waiting_frames.popleft()
 
     def _backdate_entry_cancels_to_command(self, record: Event) -> None:
         """Date the cancels of entry orders back to an operator's command, until the desk has acted on that command.
@@ -426,13 +453,18 @@ class PaperBook:
 
     def _feed_buffered_market_events(self) -> None:
         """Show the exchange the market events that it has not seen, and emit the answers that fall due in between."""
-        rows = self._relevant_rows(self._buffered_market_events) if self._buffered_market_events else []
+        if not self._buffered_market_events:
+            return
+        exchange = self.exchange
+
+        # Prices of an instrument that new settings have removed may still be in the journal.
+        index = index_of(self._instrument_ids)
+        rows = [event for event in self._buffered_market_events if event.key in index]
         self._buffered_market_events = []
         if not rows:
             return
 
-        exchange = self.exchange
-        frame = Frame.of_events(rows, self._instrument_ids)
+        frame = EventFrame(rows, self._instrument_ids)
         times = frame.observed_at
         start = 0
         row_count = len(rows)
@@ -450,35 +482,6 @@ class PaperBook:
             if matching_row < end:
                 self._queue_answers(exchange.on_row(frame, matching_row))
                 start += 1
-
-    def _relevant_rows(self, rows: Sequence[Event]) -> list[Event]:
-        """Return those market events that can change the simulated exchange's state, in journal order.
-
-        Dropping the others saves time. No order may arrive between the events.
-        """
-        instruments_with_orders = self.exchange.asked
-        instrument_ids = self._instrument_ids
-        rows_for_orders = [row for row in rows if row.key in instruments_with_orders]
-
-        # For an instrument without orders, the exchange keeps only the last price, and whether quotes, trades or bars
-        # would fill an order. A quote resets both, so all before it can go. A run of trades needs its first and last.
-        last_quotes: dict[str, Event] = {}
-        rows_since_quote: dict[str, list[Event]] = {}
-        for row in rows:
-            if row.key in instruments_with_orders or row.key not in instrument_ids:
-                continue
-            later_rows = rows_since_quote.setdefault(row.key, [])
-            if type(row) is QuoteTicked:
-                last_quotes[row.key] = row
-                later_rows.clear()
-            elif len(later_rows) > 1 and type(row) is type(later_rows[-1]) is type(later_rows[-2]) is TradeTicked:
-                later_rows[-1] = row  # the previous trade is now in the middle of a run
-            else:
-                later_rows.append(row)
-
-        if not rows_since_quote:
-            return rows_for_orders
-        return sorted(chain(rows_for_orders, last_quotes.values(), *rows_since_quote.values()), key=attrgetter("seq"))
 
     def _run_exchange_until(self, now: int) -> None:
         """Fire the exchange's timers up to `now`, and queue the answers."""
@@ -524,6 +527,20 @@ class PaperBook:
         """The time in ns at which the next fill or other order event is to be released; NEVER if none is pending."""
         return self._pending_answers[0][0] if self._pending_answers else NEVER
 
+    @property
+    def slack_ns(self) -> int:
+        """How long new records may go unread without delaying a fill.
+
+        With nothing open, only a new order leads to a fill, which the book learns of two latencies after it has sent
+        that order at the earliest. One of them is left for the order's way through Kafka.
+        """
+        if self._is_traded_by_other_executor:
+            return NEVER
+        exchange = self._exchange
+        if exchange is None or exchange.working or self._waiting_orders or self.is_missing_orders:
+            return 0
+        return 0 if self._pending_answers else exchange.latency_ns
+
     def processed(self, cause: str) -> JournalProcessed:
         """Return the paper account's progress report.
 
@@ -567,8 +584,7 @@ class PaperBook:
 
     def mark_produced(self, produced: Sequence[Answer]) -> None:
         """Register the fills and other order events published since the snapshot, so that they are not repeated."""
-        for answer in produced:
-            self._stop_simulating_if_own_executor(answer)
+        self._stop_simulating_if_own_executor(produced)
         self._published_ids.update(answer.id for answer in produced)
         self._orders_with_published_end.update(
             answer.order for answer in produced if isinstance(answer, OrderAnswer) and ends_order(answer)
@@ -593,8 +609,8 @@ class PaperBook:
         # The shared reader may be further back than this account, because another book needed older records.
         next_offsets = Offsets(*map(max, astuple(next_offsets), astuple(self.offsets)))
 
-        if self._waiting_records:
-            journal_offset, _ = self._waiting_records[0]
+        if self._waiting_frames:
+            journal_offset = self._waiting_frames[0].offset
         elif self.reread_from is not None:
             journal_offset = self.reread_from
         else:
@@ -693,6 +709,19 @@ class PaperBook:
             snapshot, canceled = rebuild_exchange(desk, open_orders, now)
             self.exchange.restore(snapshot)
             self._queue_answers(canceled)
+
+
+def _runs_of(records: Sequence[Event], seqs_with_orders: Iterable[int]) -> list[Sequence[Event]]:
+    """Split consecutive journal records into runs of market events, and single records of other types.
+
+    A run also ends with each market event that has caused an order.
+    """
+    first_seq = records[0].seq
+    other_records = [index for index, record in enumerate(records) if type(record) not in MARKET_EVENTS]
+    borders = {0, len(records), *other_records}
+    borders.update(index + 1 for index in other_records)
+    borders.update(seq - first_seq + 1 for seq in seqs_with_orders if seq < first_seq + len(records))
+    return [records[start:end] for start, end in pairwise(sorted(borders))]
 
 
 def _checksum(answer: Answer) -> int:

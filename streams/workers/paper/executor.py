@@ -42,6 +42,7 @@ from quorum.streams.transports.kafka.records import heads_of, journal_records_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.transports.kafka.wire import PartitionId
+from quorum.streams.workers.desk.batches import group_by_book
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, paper_executor_key
@@ -50,7 +51,7 @@ from quorum.streams.workers.paper.rebuild import working_orders_of
 SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
 GATHER_S = 0.02
-"""Pause between turns, each of which may cost a transaction. It delays the report of a fill, and changes no fill."""
+"""Shortest pause between turns, each of which may cost a transaction. It delays the report of a fill, and changes no fill."""
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0
@@ -99,6 +100,8 @@ class PaperExecutor(WorkerService):
         """Books without a journal record so far."""
         self._retired: set[str] = set()
         self._next_offsets: dict[str, int] = {}
+        self._unread_progress: dict[bytes | None, list[Message]] = {}
+        """This turn's records of the topic `progress`, by key."""
         self._is_behind = False
         self._silence_by_topic: dict[str, tuple[int, float]] = {}
         """By topic: its next offset, and the monotonic time since which books have waited for a record there."""
@@ -126,10 +129,7 @@ class PaperExecutor(WorkerService):
         starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
         with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
             while True:
-                # A pause lets more answers share a transaction. But a rehearsal, which plays an archive through the
-                # live workers, waits for each turn.
-                is_rehearsal = bool(self._preset_books)
-                yield 0 if is_rehearsal or self._is_behind else GATHER_S
+                yield self._pause_s()
                 self._poll_and_execute()
                 if diverged := [name for name, book in self.books.items() if book.has_diverged]:
                     yield from self._rebuild(diverged)
@@ -329,6 +329,15 @@ class PaperExecutor(WorkerService):
 
     # One turn
 
+    def _pause_s(self) -> float:
+        """Return how long to let records gather before the next turn, because a turn costs more than a few prices."""
+        # A rehearsal, which plays an archive through the live workers, waits for each turn.
+        is_rehearsal = bool(self._preset_books)
+        if is_rehearsal or self._is_behind:
+            return 0
+        slack_s = min((book.slack_ns for book in self.books.values()), default=0) / NS_PER_S
+        return min(max(slack_s, GATHER_S), LONGEST_WAIT_S)
+
     def _poll_and_execute(self) -> None:
         """Process new records, and produce the answers that are due."""
         # Wait for records no longer than until the next answer is due.
@@ -338,6 +347,7 @@ class PaperExecutor(WorkerService):
         self._is_behind = len(messages) >= MAX_RECORDS
         for message in messages:
             self._route_record(message)
+        self._apply_newest_progress()
 
         for book in list(self.books.values()):  # a copy, because a book that fails is removed
             if book.has_unexpected_orders:
@@ -355,29 +365,49 @@ class PaperExecutor(WorkerService):
             self._save_snapshots()
 
     def _route_record(self, message: Message) -> None:
-        """Hand each event of a Kafka record to its book's account, according to the topic."""
+        """Hand a Kafka record's events to their books' accounts. A progress report waits for the end of the poll."""
         topic = self._topic_by_full_name[cast("str", message.topic())]
         offset = cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
 
-        for event in _events_in(topic, message):
-            book = self._find_or_add_book(event, topic)
-            if book is None or offset < getattr(book.offsets, topic):  # retired, or already in its snapshot
-                continue
-
-            if topic == JOURNAL:
-                try:
-                    book.add_record(offset, event)
-                except KafkaError as gap:
-                    self._give_up(book, gap)
-            elif topic == ORDERS:
+        if topic == JOURNAL:
+            for records in group_by_book(journal_records_of(message)).values():
+                self._add_journal_records(offset, records)
+        elif topic == PROGRESS:
+            self._unread_progress.setdefault(message.key(), []).append(message)
+        elif (event := _event_in(topic, message)) and (book := self._book_awaiting(event, topic, offset)):
+            if topic == ORDERS:
                 book.add_order(offset, cast("Order", event), self._sent_at(message))
-            elif topic == BOOKS:
-                book.add_settings_answer(offset, event)
-                if isinstance(event, BookRetired):
-                    self._retire(event.book)
+            elif isinstance(event, BookRetired):
+                self._retire(book.name)
             else:
-                book.update_progress(cast("JournalProcessed", event))
+                book.add_settings_answer(offset, event)
+
+    def _apply_newest_progress(self) -> None:
+        """Hand each account the desk's last readable progress report of this turn.
+
+        The earlier ones are not decoded, because it replaces them, and each costs as much as dozens of prices.
+        """
+        while self._unread_progress:
+            _, messages = self._unread_progress.popitem()
+            for message in reversed(messages):
+                if progress := _event_in(PROGRESS, message):
+                    if book := self._book_awaiting(progress, PROGRESS, cast("int", message.offset())):
+                        book.update_progress(cast("JournalProcessed", progress))
+                    break
+
+    def _add_journal_records(self, offset: int, records: Sequence[Event]) -> None:
+        """Queue one book's records of the journal's frame at `offset`, or give the book up if any are missing."""
+        if book := self._book_awaiting(records[0], JOURNAL, offset):
+            try:
+                book.add_records(offset, records)
+            except KafkaError as gap:
+                self._give_up(book, gap)
+
+    def _book_awaiting(self, event: Event, topic: str, offset: int) -> PaperBook | None:
+        """Return the account that needs an event read at `offset`; None if it is retired, or its snapshot has that."""
+        book = self._find_or_add_book(event, topic)
+        return book if book and offset >= getattr(book.offsets, topic) else None
 
     def _find_or_add_book(self, event: Event, topic: str) -> PaperBook | None:
         """Return the account of an event's book, and add one if the book is new. Return None if it is retired."""
@@ -547,17 +577,15 @@ class PaperExecutor(WorkerService):
             self._fills_end = cast("int", message.offset()) + 1
 
 
-def _events_in(topic: str, message: Message) -> list[Event]:
-    """Return the events in a record; none if it belongs elsewhere."""
-    if topic == JOURNAL:
-        return journal_records_of(message)
+def _event_in(topic: str, message: Message) -> Event | None:
+    """Return the event in a record of any topic but the journal; None if it is unreadable or belongs elsewhere."""
     event = read_trusted(message, Event)
     if event is None:
-        return []
+        return None
     if TOPIC_OF[type(event)] != topic or not event.book or partition_of(event.book) != message.partition():
         report_skipped(message, "an event that belongs elsewhere")
-        return []
-    return [event]
+        return None
+    return event
 
 
 def _resume_offset(topic: str, offset: int, bounds: Mapping[str, _Bounds]) -> int:

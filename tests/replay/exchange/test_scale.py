@@ -56,4 +56,4 @@ def test_orders_of_several_instruments_expire_by_time_then_by_arrival() -> None:
         send(exchange, order(f"o{k}", "buy", limit="50", expires_s=expires_s, instrument=names[k]), ns(0))
     assert exchange.due == ns(10) + 1
     assert [each.order for each in exchange.on_time(ns(25)) if isinstance(each, OrderExpired)] == ["o2", "o3", "o1"]
-    assert (exchange.due, exchange.asked) == (ns(30) + 1, frozenset(names[:1]))
+    assert (exchange.due, exchange.working) == (ns(30) + 1, 1)

@@ -57,8 +57,7 @@ class Topics:
             return
         self.read[topic] += 1
         if topic == "journal":
-            for entry in records[offset]:
-                self.book.add_record(offset, entry)
+            self.book.add_records(offset, records[offset])
         elif topic == "orders":
             self.book.add_order(offset, records[offset], 0)
         else:

@@ -172,7 +172,7 @@ class BookChecks:
         self._follow(entry)
         self.entries.append(entry)
         self.log += [entry, *derived]
-        self._paper.add_record(0, entry)
+        self._paper.add_records(0, [entry])
         for event in derived:
             self._derived[TOPIC_OF[type(event)]].append(encode(event))
             if TOPIC_OF[type(event)] == BOOKS:

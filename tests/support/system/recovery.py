@@ -81,7 +81,7 @@ def _check_accounts(book: Book, topics: Topics) -> None:
         seq = bisect_right(journal, topics.written_at(message), key=lambda each: topics.written_at(each[0]))
         paper.mark_produced([answer for _, answer in _since(fills, paper.offsets.fills)])
         for _, entry in _since(journal[:seq], paper.offsets.journal):
-            paper.add_record(0, entry)
+            paper.add_records(0, [entry])
         for sent, order in _since(orders, paper.offsets.orders):
             paper.add_order(0, order, sent.timestamp()[1] * NS_PER_MS)
         for _, decision in _since(decisions, paper.offsets.books):

@@ -14,7 +14,7 @@ def fill_prices(before: list[Row], request: OrderRequested, after: list[Row]) ->
     rows = frame_of([*before, *after])
     at = before[-1].observed_at
     for row in range(len(rows)):
-        book.add_record(row, rows.event(row, "scene", row + 1))
+        book.add_records(row, [rows.event(row, "scene", row + 1)])
     book.add_order(0, replace(sent(request, at), book="scene", seq=len(before)), at)
     book.update_progress(build_progress_report("desk", "scene", len(rows), at, orders=1))
     book.advance()

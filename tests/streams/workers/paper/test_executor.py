@@ -31,7 +31,7 @@ def in_one_pass(history: History) -> list[Answer]:
 def feed(book: PaperBook, history: History) -> list[Answer]:
     """Process a whole history in one pass and return the answers."""
     for offset, entry in enumerate(history.journal):
-        book.add_record(offset, entry)
+        book.add_records(offset, [entry])
     for offset, order in enumerate(history.orders):
         book.add_order(offset, order, 0)
     book.update_progress(history.progress[-1])
@@ -115,7 +115,7 @@ def test_a_journal_entry_waits_for_the_desk_and_all_earlier_orders(history: Hist
     book = PaperBook(history.book.name, history.book)
     first = history.orders[0]
     for offset, entry in enumerate(history.journal[: first.seq + 2]):
-        book.add_record(offset, entry)
+        book.add_records(offset, [entry])
     book.advance()
     assert book.seq == 0
     book.update_progress(history.progress[first.seq - 2])
@@ -149,7 +149,7 @@ def test_releases_each_answer_once_and_not_early(history: History) -> None:
     book = PaperBook(history.book.name, history.book)
     first = history.answers[0]
     for offset, entry in enumerate(history.journal[:200]):
-        book.add_record(offset, entry)
+        book.add_records(offset, [entry])
     for order in history.orders:
         book.add_order(0, order, 0)
     book.update_progress(history.progress[199])
@@ -162,9 +162,9 @@ def test_releases_each_answer_once_and_not_early(history: History) -> None:
 
 def test_a_gap_in_the_journal_stops_the_book(history: History) -> None:
     book = PaperBook(history.book.name, history.book)
-    book.add_record(0, history.journal[0])
+    book.add_records(0, [history.journal[0]])
     with pytest.raises(KafkaError, match="entries are missing between 1 and 3"):
-        book.add_record(1, history.journal[2])
+        book.add_records(1, [history.journal[2]])
 
 
 def test_more_orders_than_the_desk_reported_stop_the_book(history: History) -> None:

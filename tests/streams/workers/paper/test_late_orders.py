@@ -18,7 +18,7 @@ def answers_to(*sent_at: tuple[float, OrderRequested | CancelRequested]) -> list
     book = PaperBook("scene", book_of())
     rows = frame_of([trade(60 * minute, 100 + minute) for minute in range(1, 11)], (COIN,))
     for row in range(len(rows)):
-        book.add_record(row, rows.event(row, "scene", row + 1))
+        book.add_records(row, [rows.event(row, "scene", row + 1)])
     for offset, (second, request) in enumerate(sent_at):
         request_sent = replace(sent(request, ns(60)), book="scene", seq=1)
         book.add_order(offset, request_sent, ns(second))

@@ -6,7 +6,8 @@ only on journal and orders, never on arrival order, and reprocessing repeats the
 
 An order reaches the venue no earlier than its record's Kafka timestamp: a desk that was down or behind trades at the
 prices since then. But the cancel of an entry counts from an operator's command at the latest, so a book that was paused
-during an outage opens nothing when it comes back.
+during an outage opens nothing when it comes back. And after a kill or a manual close, which overtake a backlog of
+prices, a live book's market exits fill at the next price in the journal instead of waiting for the backlog.
 
 A *row* is a market event. An *answer* is what the exchange sends back: a fill, another order event, or funding.
 
@@ -35,7 +36,7 @@ from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -122,8 +123,7 @@ class PaperBook:
         self.has_own_executor = False
         """Whether the journal has shown that a program of the user's executes the book's orders."""
         self._exchange: SimulatedExchange | None = None
-        self._settings_text = ""
-        """The book's settings as text, for the snapshot."""
+        self._settings_text = ""  # for the snapshot
         if book is not None:
             self._apply_settings(book)
         self.seq = 0
@@ -146,8 +146,7 @@ class PaperBook:
         """How many orders and cancels the desk has sent up to that record."""
         self._waiting_records: list[Event] = []
         """Journal records that the exchange has not processed yet. They continue from `seq` without a gap."""
-        self._waiting_frames = deque[_WaitingFrame]()
-        """The Kafka messages that those records came in, oldest first."""
+        self._waiting_frames = deque[_WaitingFrame]()  # the Kafka messages that they came in
         self._waiting_orders: dict[str, tuple[int, Order]] = {}
         """Orders that the exchange has not processed yet, by id, each after its Kafka offset."""
         self._pending_answers: list[tuple[int, int, Answer]] = []
@@ -405,7 +404,8 @@ class PaperBook:
     def _apply_record(self, record: Event) -> None:
         """Run the exchange up to a record that is not market data. Then charge funding, or check a fill.
 
-        Fills and other order events in the journal are compared with those that the exchange gave.
+        Fills and other order events in the journal are compared with those that the exchange gave. An operator's
+        close frees the exits from waiting for a backlog of prices.
         """
         self._feed_buffered_market_events()
         self._run_exchange_until(record.observed_at)
@@ -414,6 +414,16 @@ class PaperBook:
             self._queue_answers(self.exchange.on_funding(record))
         elif isinstance(record, Answer) and not self._is_traded_by_other_executor:
             self._check_booked_answer(record)
+        elif self._is_live:  # a rehearsal must give the fills of a replay
+            self.exchange.hasten_exits(self._instruments_closed_by(record))
+
+    def _instruments_closed_by(self, record: Event) -> Sequence[str]:
+        """Return the instruments whose positions a record closes, if it is an operator's kill or manual close."""
+        if type(record) is KillSwitchPulled:
+            return self._instrument_ids
+        if type(record) is TradeRequested and record.target == "flat" and not record.needs_confirmation:
+            return [record.instrument]
+        return ()
 
     def _check_booked_answer(self, answer: Answer) -> None:
         """Set `has_diverged` if the journal has a fill or another answer that this exchange did not give.

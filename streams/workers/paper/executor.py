@@ -51,7 +51,7 @@ from quorum.streams.workers.paper.rebuild import working_orders_of
 SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
 GATHER_S = 0.02
-"""Shortest pause between turns, each of which may cost a transaction. It delays the report of a fill, and changes no fill."""
+"""Shortest pause between turns, each of which may cost a transaction. It delays a fill's report, and changes none."""
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0

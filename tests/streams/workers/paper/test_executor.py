@@ -14,12 +14,15 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested, ends_order
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.paper import account as paper
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from tests.support.replay.exchange_cases import Case, cases
+from tests.support.replay.venue import book_of, frame_of, ns, sent, trade
+from tests.support.replay.venue import order as order_of
 from tests.support.streams.accounts import with_account
 from tests.support.streams.paper_topics import Topics
-from tests.support.streams.papers import History, kinds, replayed, simulate
+from tests.support.streams.papers import History, kinds, progress_of, replayed, simulate
 from tests.support.tiers import sized
 
 
@@ -104,6 +107,39 @@ def test_a_lagging_desk_neither_exhausts_memory_nor_loses_fills(history: History
     assert sorted(map(encode, topics.fills)) == sorted(map(encode, history.answers))
 
 
+def in_batches(history: History, rng: Random) -> tuple[list[Answer], bytes]:
+    """Process a history in frames of random lengths, and return the answers and the exchange's last snapshot."""
+    book = PaperBook(history.book.name, history.book)
+    for order in history.orders:
+        book.add_order(0, order, 0)
+    while book.seq < len(history.journal):
+        frame = history.journal[book.seq : book.seq + rng.choice([1, 3, 30, 150, 5_000])]
+        book.add_records(0, frame)
+        book.update_progress(history.progress[frame[-1].seq - 1])
+        book.advance()
+    answers = book.release(NEVER - 1)
+    return answers, book.saved(Offsets()).state
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_batch_boundaries_change_neither_answers_nor_snapshots(history: History, seed: int) -> None:
+    assert in_batches(history, Random(seed)) == in_batches(history, Random(seed + 100))
+
+
+@settings(derandomize=True, max_examples=sized(40, nightly=400))
+@given(cases, st.integers(0, 2**32))
+def test_batch_boundaries_change_nothing_on_random_markets(case: Case, seed: int) -> None:
+    history = simulate(case)
+    assert in_batches(history, Random(seed)) == in_batches(history, Random(seed + 1))
+
+
+def test_batch_boundaries_do_not_change_what_is_kept_of_an_instrument_without_orders() -> None:
+    frame = frame_of([trade(second, 100 + second % 7) for second in range(1, 3_000)])
+    journal = [frame.event(row, "scene", row + 1) for row in range(len(frame))]
+    history = History(book_of(), journal, [], progress_of(book_of(), journal, []), [])
+    assert len({in_batches(history, Random(seed))[1] for seed in range(4)}) == 1
+
+
 def _id(event: Event) -> str:
     return event.id
 
@@ -158,6 +194,39 @@ def test_releases_each_answer_once_and_not_early(history: History) -> None:
     assert book.release(first.observed_at - 1) == []
     assert {answer.observed_at for answer in book.release(first.observed_at)} == {first.observed_at}
     assert book.release(first.observed_at) == []
+
+
+def test_a_frame_is_read_again_after_a_restore_until_its_last_record_is_processed(history: History) -> None:
+    book = PaperBook(history.book.name, history.book)
+    book.add_records(7, history.journal[:3])
+    book.add_records(9, history.journal[1:5])
+    offsets = []
+    for progress in history.progress[:5]:
+        book.update_progress(progress)
+        book.advance()
+        offsets.append(book.resume_offsets(Offsets(journal=10)).journal)
+    assert offsets == [7, 7, 9, 9, 10]
+
+
+def test_records_may_wait_for_one_latency_only_while_nothing_is_open() -> None:
+    book = PaperBook("scene", book_of(latency_ms=100))
+    prices = frame_of([trade(1, 100), trade(2, 100)])
+    assert book.slack_ns == ns(0.1) - ns(0)
+
+    book.add_records(0, [prices.event(0, "scene", 1)])
+    book.update_progress(build_progress_report("desk", "scene", 1, ns(1), orders=1))
+    assert book.slack_ns == 0, "an order is on its way"
+    book.add_order(0, replace(sent(order_of("a", "buy"), ns(1)), book="scene", seq=1), 0)
+    book.advance()
+    book.release(NEVER - 1)
+    assert book.slack_ns == 0, "an order is working"
+
+    book.add_records(1, [prices.event(1, "scene", 2)])
+    book.update_progress(build_progress_report("desk", "scene", 2, ns(2), orders=1))
+    book.advance()
+    assert book.slack_ns == 0, "a fill waits for its time"
+    book.release(NEVER - 1)
+    assert book.slack_ns > 0
 
 
 def test_a_gap_in_the_journal_stops_the_book(history: History) -> None:

@@ -116,7 +116,7 @@ def apply_settings_sent_while_down(event_log: EmbeddedLog) -> None:
     This must happen before edits of the book's file are applied and before executors start.
     """
     store = event_log.store
-    unread_commands = (row for page in store.pages({CONTROL: store.metadata("inputs_read")}) for row in page)
+    unread_commands = (row for page in store.pages({CONTROL: store.inputs_read()[CONTROL]}) for row in page)
     change_positions = [
         row.position for row in unread_commands if isinstance(store.event(row), BookChangeRequested | RulesChanged)
     ]
@@ -126,7 +126,7 @@ def apply_settings_sent_while_down(event_log: EmbeddedLog) -> None:
     # Run the book, without feeds or executors, until it has read the last of these changes.
     runner = EmbeddedRunner(event_log)
     runner.recover()
-    while store.metadata("inputs_read") < change_positions[-1]:
+    while store.inputs_read()[CONTROL] < change_positions[-1]:
         runner.turn()
 
 

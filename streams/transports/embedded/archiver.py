@@ -19,7 +19,6 @@ from quorum.schemas.topics import JOURNAL, SNAPSHOTS
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
 from quorum.streams.transports.embedded.segment_writer import write_in_child
-from quorum.streams.transports.embedded.store import INPUTS
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS
 
 RECENT_NS = 2 * NS_PER_DAY
@@ -94,7 +93,7 @@ class EmbeddedArchiver(WorkerService):
         # journal records, by whose ids it recognizes a repeated input.
         store = self._store
         snapshot = store.last(SNAPSHOTS)
-        unread_inputs = store.page(dict.fromkeys(INPUTS, store.metadata("inputs_read")))
+        unread_inputs = store.page(store.inputs_read())
         recent_ids_position = store.position_before(JOURNAL, 0, max_rows=REMEMBERED_IDS)
 
         snapshot_position = snapshot.position if snapshot else 0

@@ -83,6 +83,7 @@ class Database:
         """Return a named piece of metadata about the log, or None if it is not set.
 
         Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
+        It has `urgent_inputs_read` once a command or a fill has overtaken other rows.
         `is_running` stays true after a crash, and `command` is the command line that starts the book again.
         """
         return next((value for (value,) in self.query("SELECT value FROM facts WHERE name = ?", name)), None)

@@ -21,18 +21,19 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.lake.format.embedded import StoredEvent
 from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
-from quorum.streams.pace import TICK_NS
+from quorum.streams.pace import MAX_URGENT_WAIT_S, TICK_NS
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.database import PAGE_ROWS
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.store import INPUTS, POLL_S, Cursor, record_of
+from quorum.streams.transports.embedded.store import POLL_S, URGENT_INPUTS, Cursor, record_of
 from quorum.streams.transports.raw_records import RawRecord, local_record, read_head_with_checksum, refusal
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
@@ -46,6 +47,8 @@ from quorum.streams.workers.strategy.worker import JournalBatch
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
 """Longest delay, in seconds, of a commit that writes only to `_NON_URGENT_TOPICS`."""
+HOLD_PRICES_S = 0.1
+"""The same for a commit of nothing but market data. A commit costs as much as about a hundred prices."""
 _NON_URGENT_TOPICS = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
 EventsWithTopics = list[tuple[str, Event]]
 """Events to store, each with its topic."""
@@ -64,22 +67,22 @@ class Uncommitted:
     """The number of inputs that were read from the inbox."""
     inputs_read: int = 0
     """The position of the last input that was read from SQLite; 0 if none was."""
+    urgent_inputs_read: int = 0
+    """The position of the last command or fill that has overtaken other inputs in SQLite; 0 if none has."""
     input_topics: list[str] = field(default_factory=list)
     """The topic of each input that was read, for the metrics."""
+    has_only_market_data: bool = True
 
-    def add(
-        self,
-        to_store: EventsWithTopics,
-        inputs: Iterable[RawRecord],
-        inbox_count: int,
-        input_rows: Sequence[StoredEvent],
-    ) -> None:
-        """Add a turn's output and `inputs`. `inbox_count` came from the inbox, and `input_rows` from SQLite."""
+    def add(self, to_store: EventsWithTopics, inputs: Iterable[RawRecord]) -> None:
+        """Add a turn's output and its inputs."""
         self.to_store += to_store
-        self.input_topics += (record.topic for record in inputs)
-        self.inbox_count += inbox_count
-        if input_rows:
-            self.inputs_read = input_rows[-1].position
+        self.input_topics += [record.topic for record in inputs]
+        self.has_only_market_data &= all(type(event) in MARKET_EVENTS for _, event in to_store)
+
+    @property
+    def max_hold_s(self) -> float:
+        """How long after the previous commit this one is due."""
+        return HOLD_PRICES_S if self.has_only_market_data else HOLD_S
 
 
 class TradingState:
@@ -255,14 +258,14 @@ class EmbeddedRunner(WorkerService):
                     yield 0
 
                     # Sleep until an input arrives or something is due. Other processes' inputs must be polled for, and
-                    # a postponed commit must not wait longer than `HOLD_S`.
+                    # a postponed commit is looked at again after `HOLD_S`.
                     next_deadline = min(self._next_clock_event_at, self.trading.due, self.trading.desk.due)
                     max_wait_s = HOLD_S if self._uncommitted.to_store else POLL_S
                     self.inbox.wake.wait(min(max(next_deadline - self._clock(), 0) / NS_PER_S, max_wait_s))
                     self.inbox.wake.clear()
 
                     with urgent():  # the process's background threads give way
-                        self.turn(may_hold=time.monotonic() < self._last_commit_s + HOLD_S)
+                        self.turn(may_hold=time.monotonic() < self._last_commit_s + self._uncommitted.max_hold_s)
             self.turn(is_last=True)
             self._store.mark_running(is_running=False)
         finally:
@@ -292,7 +295,7 @@ class EmbeddedRunner(WorkerService):
         self._intake.remember(dict(recent_inputs))
 
         self._clock = JournalClock(self._steady_clock, self._numbering.last_times.get(self._book_name, 0))
-        self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.metadata("inputs_read")))
+        self._inputs = Cursor(store, store.inputs_read())
         self._inputs.wake = self.inbox.wake  # one event ends the wait for both sources of inputs
         self._next_clock_event_at = 0
 
@@ -347,16 +350,13 @@ class EmbeddedRunner(WorkerService):
         `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
         turn, and inputs from other processes may wait up to `HOLD_S`.
         """
-        # 1. Number the inputs, oldest first. This process's feeds use the inbox; all other inputs are rows in SQLite.
+        # 1. Number the inputs, oldest first.
         may_hold = may_hold and self._clock() < self._next_clock_event_at  # no input may be left behind a clock event
-        input_rows = self._inputs.read(HOLD_S if may_hold else 0)
-        inbox_records = self.inbox.oldest(PAGE_ROWS, self._uncommitted.inbox_count)
-        inputs = [*inbox_records, *map(record_of, input_rows)]
+        inputs, has_backlog = self._read_inputs(HOLD_S if may_hold else 0)
         now = self._clock()
-        records, dead_letters = self._sequence(sorted(inputs, key=attrgetter("timestamp_ms")), now)
+        records, dead_letters = self._sequence(inputs, now)
 
         # 2. Run the desk. A clock event makes it decide, so that waits until no older inputs are left.
-        has_backlog = max(len(input_rows), len(inbox_records)) == PAGE_ROWS  # a full page means that more may wait
         if has_backlog:
             self.inbox.wake.set()
         else:
@@ -386,7 +386,7 @@ class EmbeddedRunner(WorkerService):
             to_store += _with_topics(self.trading.desk.reminders())
         if is_last or now >= self._next_snapshot_at:
             to_store += self._snapshots()
-        self._uncommitted.add(to_store, inputs, len(inbox_records), input_rows)
+        self._uncommitted.add(to_store, inputs)
 
         # 6. Commit. A turn on which nobody acts may leave that to a later one, so that the disk is free for an order.
         if may_hold and not needs_answer and self._can_commit_wait(to_store):
@@ -395,6 +395,46 @@ class EmbeddedRunner(WorkerService):
         self._apply_settings_to_intake()
         self._sequencer_meter.wrote(self._numbering.seqs, dead_letters)
         self._desk_meter.sent(self._steady_clock())
+
+    def _read_inputs(self, min_query_interval_s: float) -> tuple[list[RawRecord], bool]:
+        """Return the next inputs, oldest first, and whether more may be waiting. The next commit marks them as read.
+
+        This process's feeds use the inbox. All other inputs are rows in SQLite, including the commands and fills, which
+        therefore never wait for the inbox.
+        """
+        uncommitted = self._uncommitted
+        inbox_records = self.inbox.oldest(PAGE_ROWS, uncommitted.inbox_count)
+        uncommitted.inbox_count += len(inbox_records)
+        rows = self._inputs.read(min_query_interval_s)
+        stored_records = list(map(record_of, rows))
+        if rows:
+            uncommitted.inputs_read = rows[-1].position
+
+        inputs = inbox_records + stored_records
+        if len(rows) == PAGE_ROWS:
+            inputs += map(record_of, self._read_overdue_urgent_rows())
+        inputs.sort(key=attrgetter("timestamp_ms"))
+
+        # A full page means that more may wait behind it. A newer command or fill overtakes that.
+        full_pages = [page for page in (inbox_records, stored_records) if len(page) == PAGE_ROWS]
+        if full_pages:
+            waiting_since_ms = min(page[-1].timestamp_ms for page in full_pages)
+            for record in inputs:
+                if record.topic in URGENT_INPUTS and record.timestamp_ms > waiting_since_ms:
+                    record.oldest_overtaken_at = waiting_since_ms * NS_PER_MS
+        return inputs, bool(full_pages)
+
+    def _read_overdue_urgent_rows(self) -> list[StoredEvent]:
+        """Read the commands and fills behind a backlog in SQLite, once the oldest has waited `MAX_URGENT_WAIT_S`.
+
+        They go together, so that a kill comes after the fills that preceded it.
+        """
+        rows = self._store.page({topic: self._inputs.after[topic] for topic in URGENT_INPUTS})
+        if not rows or self._clock() - rows[0].written_at < MAX_URGENT_WAIT_S * NS_PER_S:
+            return []
+        self._inputs.move_past(rows)
+        self._uncommitted.urgent_inputs_read = rows[-1].position
+        return rows
 
     def _append_clock_event_if_due(self, records: list[Event], now: int) -> None:
         """Add a clock event to a turn's journal `records` once a second, and when the desk's deadline has come."""
@@ -436,7 +476,9 @@ class EmbeddedRunner(WorkerService):
         self._uncommitted = Uncommitted()
         if batch.to_store or batch.inputs_read > 0:
             events = batch.to_store + self._take_progress_report()
-            last_position = self._store.append(events, now, inputs_read=batch.inputs_read)
+            last_position = self._store.append(
+                events, now, inputs_read=batch.inputs_read, urgent_inputs_read=batch.urgent_inputs_read
+            )
             self._last_commit_s = time.monotonic()
             records = _journal_records_in(batch.to_store)
             if records and self._strategy:

@@ -39,7 +39,8 @@ class InputQueue:
                 raise BufferError
             offset = self._oldest_offset + len(self._records)
             self._records.append(RawRecord(topic, 0, offset, now // NS_PER_MS, value))
-        self.wake.set()
+        if not self.wake.is_set():  # setting it takes a lock, and in a busy market it usually is set
+            self.wake.set()
         return offset
 
     def oldest(self, count: int, skipped: int = 0) -> list[RawRecord]:

@@ -100,7 +100,7 @@ class EmbeddedLog(EventLog):
         position = store.append([(CONTROL, command)], time.time_ns())
 
         # Wait until the book has read the command. An empty outcome means that it is still waiting in the log.
-        while store.metadata("inputs_read") < position:
+        while store.inputs_read()[CONTROL] < position:
             if time.monotonic() >= until:
                 return CommandOutcome()
             time.sleep(SUBMIT_POLL_S)
@@ -120,9 +120,10 @@ class EmbeddedLog(EventLog):
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
         """Return the next position that the book will read in each input topic. Each has only partition 0 here."""
-        next_positions = {(topic, 0): self.store.metadata("inputs_read") + 1 for topic in ONE_BOOK_TOPICS}
+        positions = self.store.inputs_read()
         # A paper fill is committed with its journal record, so all up to the journal's end have been read.
         journal_end = self.store.position_before(JOURNAL)
+        next_positions = {(topic, 0): position + 1 for topic, position in positions.items() if topic in ONE_BOOK_TOPICS}
         return next_positions | {(PAPER_FILLS, 0): journal_end}
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:

@@ -22,6 +22,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_trusted, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
+from quorum.streams.pace import URGENT_TOPICS
 from quorum.streams.transports.embedded.database import NO_LIMIT, PAGE_ROWS, SELECT, Database
 from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_market_or_text_stream, rows_in_range
 from quorum.streams.transports.raw_records import RawRecord
@@ -39,6 +40,8 @@ CHECKPOINT_COMMITS = 32
 """Commits between checkpoints. SQLite's own are several times as large, and run before a commit returns."""
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name != PAPER_FILLS)
 """Topics that the book's runner reads. It journals the paper account's answers as it writes them."""
+URGENT_INPUTS = tuple(topic for topic in INPUTS if topic in URGENT_TOPICS)
+"""Those of them whose rows may overtake a backlog of the others."""
 _KEYED_TOPICS = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
 _INSERT = "INSERT OR REPLACE INTO events (topic, written_at, value, stream, slot) VALUES "
@@ -175,12 +178,19 @@ class SqliteStore:
     # Writing
 
     def append(
-        self, events: Iterable[tuple[str, Event]], now: int, *, inputs_read: int = 0, deleted: Iterable[str] = ()
+        self,
+        events: Iterable[tuple[str, Event]],
+        now: int,
+        *,
+        inputs_read: int = 0,
+        urgent_inputs_read: int = 0,
+        deleted: Iterable[str] = (),
     ) -> int:
         """Write events, each to its topic, in one transaction. Return the last one's position.
 
-        The same transaction stores `inputs_read`, the position up to which inputs are journaled, unless that is 0. It
-        also deletes the events `deleted`, each given as `TOPIC/KEY` of a topic that keeps one event per key.
+        The same transaction stores `inputs_read`, the position up to which inputs are journaled, and
+        `urgent_inputs_read`, that of the last one that has overtaken others, unless they are 0. It also deletes the
+        events `deleted`, each given as `TOPIC/KEY` of a topic that keeps one event per key.
         Raises ReplacedError if the file has been deleted or replaced.
         """
         self._check_not_replaced(now)
@@ -202,6 +212,8 @@ class SqliteStore:
         statements += [("DELETE FROM events WHERE slot = ?", [f"{topic_and_key}/"]) for topic_and_key in deleted]
         if inputs_read > 0:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
+        if urgent_inputs_read > 0:
+            statements.append(("INSERT OR REPLACE INTO facts VALUES ('urgent_inputs_read', ?)", [urgent_inputs_read]))
         if len(statements) > 1:  # a single statement is a transaction by itself
             statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
         return self._commit(statements, {topic for topic, _, _, _, _ in rows})
@@ -246,6 +258,12 @@ class SqliteStore:
     def metadata(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set."""
         return self.database.metadata(name)
+
+    def inputs_read(self) -> dict[str, int]:
+        """Return, for each input topic, the position up to which its rows are journaled or refused."""
+        position = self.metadata("inputs_read")
+        urgent_position = max(position, self.metadata("urgent_inputs_read") or 0)
+        return dict.fromkeys(INPUTS, position) | dict.fromkeys(URGENT_INPUTS, urgent_position)
 
     def event(self, row: StoredEvent) -> Event:
         """Return a row's event."""
@@ -398,10 +416,14 @@ class Cursor:
             return []
         self.last_read_monotonic_s = now
         rows = self._store.page(self.after)
-        self.after.update((row.topic, row.position) for row in rows)
+        self.move_past(rows)
         if len(rows) == PAGE_ROWS:  # more may be waiting, so the next call must not skip its query
             self.last_read_monotonic_s = -inf
         return rows
+
+    def move_past(self, rows: Iterable[StoredEvent]) -> None:
+        """Count these rows as read. They must be the next ones of their topics."""
+        self.after.update((row.topic, row.position) for row in rows)
 
     def catch_up(self) -> Iterator[list[StoredEvent]]:
         """Yield the rows up to the end, page by page."""

@@ -22,18 +22,14 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import parse
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
+from quorum.streams.pace import MAX_URGENT_WAIT_S, URGENT_TOPICS
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import Reader, no_records_message
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PRICE_TYPES_BY_TOPIC, PUBLIC, head_of
-from quorum.streams.workers.sequencer.overtaking import (
-    LONG_BACKLOG_RECORDS,
-    MAX_URGENT_WAIT_S,
-    URGENT_TOPICS,
-    UrgentReader,
-)
+from quorum.streams.workers.sequencer.overtaking import LONG_BACKLOG_RECORDS, UrgentReader
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""

@@ -8,15 +8,10 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from quorum.schemas.topics import CONTROL, FILL_TOPICS
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
 
-URGENT_TOPICS = frozenset({CONTROL, *FILL_TOPICS})
-"""Fills overtake with the commands, or a kill would close a position that has since changed."""
-MAX_URGENT_WAIT_S = 1.0
-"""How long a fetched command or fill waits for older inputs."""
 LONG_BACKLOG_RECORDS = 100_000
 """Number of waiting inputs from which a command or a fill does not wait at all, because they would take too long."""
 CONNECT_AFTER_S = 0.3

@@ -117,6 +117,19 @@ def test_quiet_prices_wait_for_a_commit_and_survive_its_failure(rig: Rig, tmp_pa
     rig.audit(tmp_path / "run")
 
 
+def test_only_a_commit_of_nothing_but_prices_may_wait_long(rig: Rig) -> None:
+    rig.trade(1, 1_000)
+    rig.send(TradeTicked(**rig.stamp(), key=BOOK.instruments[0].id, price=1_000.0, size=1.0))
+    rig.host.turn(may_hold=True)
+    uncommitted = rig.host._uncommitted
+    assert uncommitted.to_store
+    assert uncommitted.max_hold_s == host.HOLD_PRICES_S
+
+    rig.open_position()
+    uncommitted.add([(PAPER_FILLS, fill) for fill in rig.events(OrderFilled, PAPER_FILLS)], [])
+    assert uncommitted.max_hold_s == host.HOLD_S
+
+
 def test_a_price_that_its_sender_waits_for_is_committed_at_once(rig: Rig) -> None:
     rig.trade(1, 1_000)
     publisher = rig.log.publisher(lambda: rig.now)

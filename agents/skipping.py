@@ -113,7 +113,8 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> in
     """
     # Skip up to the first tick that matters to its instrument, or that may trip a breaker on the book's equity.
     ticks = TickBlock.of_rows(frame, lo, hi)
-    end = int(ticks.rows[_needs_step(desk, ticks)].min(initial=hi))
+    rows_needing_step = ticks.rows[_needs_step(desk, ticks)]
+    end = int(rows_needing_step.min()) if len(rows_needing_step) > 0 else hi
     if end > lo and desk.watches_losses:
         equity_changes = np.empty(hi - lo)
         equity_changes[ticks.rows - lo] = _equity_changes(desk, ticks)
@@ -121,7 +122,7 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> in
     if end == lo:
         return lo
 
-    _apply_ticks(desk, ticks.where(ticks.rows < end))
+    _apply_ticks(desk, ticks if end == hi else ticks.where(ticks.rows < end))
 
     # Each tick is a journal record, and counts as if `step` had seen it.
     desk.seq = first_seq + (end - lo) - 1
@@ -139,10 +140,11 @@ def _needs_step(desk: Desk, ticks: TickBlock) -> NDArray[np.bool_]:
 
     needs_step: NDArray[np.bool_] = ticks.frame.kind[ticks.rows] == BAR
     needs_step |= (ticks.prices < low) | (ticks.prices > high)
-    needs_step |= (times < since) | (times >= np.where(ticks.is_quote, quotes_until, trades_until))
+    until = np.where(ticks.is_quote, quotes_until, trades_until) if ticks.has_quotes else trades_until
+    needs_step |= (times < since) | (times >= until)
 
     settings = desk.book.breakers
-    if settings.max_spread_bps:
+    if settings.max_spread_bps and ticks.has_quotes:
         # 10,001 instead of 10,000 basis points errs towards a step, so that rounding cannot hide a breach.
         spreads = ticks.column(1) - ticks.column(0)
         needs_step |= ticks.is_quote & (10_001.0 * spreads > settings.max_spread_bps * abs(ticks.prices))

@@ -217,19 +217,19 @@ def record_ticks(desk: Desk, ticks: TickBlock) -> None:
     instruments = desk.instrument_list
     markets = [instruments[index].market for index in ticks.indexes]
     last = ticks.ends - 1
-    has_several = (last > ticks.starts).tolist()
-    last_ticks = zip(
-        ticks.rows[last].tolist(), ticks.prices[last].tolist(), ticks.prices[last - 1].tolist(), strict=True
-    )
-    for market, has_earlier_tick, (row, price, price_before) in zip(markets, has_several, last_ticks, strict=True):
-        market.price_before = price_before if has_earlier_tick else market.price
+    rows = ticks.rows[last].tolist()
+    prices = ticks.prices[last].tolist()
+    earlier_prices = ticks.prices[last - 1].tolist()
+    last_ticks = zip(markets, ticks.counts.tolist(), rows, prices, earlier_prices, strict=True)
+    for market, count, row, price, earlier_price in last_ticks:
+        market.price_before = earlier_price if count > 1 else market.price
         market.price = price
         market.row = ticks.frame.row(row)
         _, _, _, market.priced_at, market.seen_at, _, _ = market.row
         market.bar_delay = 0  # this says how late the bar with the last price arrived, and a tick is no bar
 
     # Quotes build a bar only while there are no trades.
-    if ticks.is_quote.any():
+    if ticks.has_quotes:
         _record_last_quotes(desk, ticks.where(ticks.is_quote))
         is_built_from_quotes = ticks.for_each_tick([market.source == FROM_QUOTES for market in markets])
         ticks = ticks.where(ticks.is_quote == is_built_from_quotes)
@@ -251,8 +251,10 @@ def _extend_forming_bars(desk: Desk, ticks: TickBlock) -> None:
 
     # `add.at` adds in order, so it rounds exactly as adding tick by tick does. `sum` would not.
     volumes = np.array([bar.volume if bar else 0.0 for bar in bars], np.float64)
-    sizes = np.where(ticks.is_quote, 0.0, ticks.column(_TRADE_SIZE_COLUMN))
-    np.add.at(volumes, ticks.for_each_tick(range(len(bars))), sizes)
+    sizes = ticks.column(_TRADE_SIZE_COLUMN)
+    if ticks.has_quotes:
+        sizes[ticks.is_quote] = 0.0
+    np.add.at(volumes, np.arange(len(bars)).repeat(ticks.counts), sizes)
 
     closes = ticks.prices[ticks.ends - 1].tolist()
     for bar, high, low, close, volume in zip(bars, ticks.highs(), ticks.lows(), closes, volumes.tolist(), strict=True):

@@ -48,6 +48,7 @@ class Cluster:
         self.broker = Broker(self.kernel)
         self.journal: list[tuple[int, Event]] = []
         """Each committed record, after the time of its commit."""
+        self.books = [BOOK, OTHER]
         self._readers: Any = None
         self._stop = Stop(self.kernel)
         self._threads: list[Thread] = []
@@ -90,7 +91,7 @@ class Cluster:
 
     def start_sequencer(self, book: str = BOOK.name) -> Sequencer:
         self._readers = self._readers or sharing.Readers()
-        registry = Registry(KafkaLog(KAFKA), [BOOK, OTHER])
+        registry = Registry(KafkaLog(KAFKA), self.books)
         clock = {"clock": lambda: self.kernel.now, "latest": lambda: self.kernel.now}
         sequencer = Sequencer(KAFKA, partition_of(book), registry, start="earliest", readers=self._readers, **clock)
         self._start(lambda: sequencer.run(cast("threading.Event", self._stop)))
@@ -213,5 +214,40 @@ def test_a_desk_that_is_down_holds_back_nothing_for_long(monkeypatch: pytest.Mon
         cluster.start_sequencer()
         cluster.await_all_ticks()
         assert cluster.kernel.now - started_at < 2 * desk_lead.SILENT_S * NS_PER_S
+
+    cluster.play(scene)
+
+
+@pytest.mark.parametrize(("exits", "max_commits"), [({}, 30), ({"trail_pct": 1, "stop_pct": 2}, 210)])
+def test_ticks_share_a_transaction_unless_they_may_lead_to_an_order(
+    monkeypatch: pytest.MonkeyPatch, exits: dict[str, int], max_commits: int
+) -> None:
+    cluster = Cluster(monkeypatch, record_s=0)
+    cluster.books = [
+        parse_book({"name": "alpha", "instruments": [{"id": BTC}], "exits": exits, "strategy": {"mode": "advisory"}})
+    ]
+
+    def send_tick(number: int) -> TradeTicked:
+        at = cluster.kernel.now
+        tick = TradeTicked(id=f"n{number}", key=BTC, occurred_at=at, observed_at=at, price=1.0, size=1.0)
+        cluster.send("ticks", tick)
+        cluster.kernel.sleep(0.01)
+        return tick
+
+    def scene() -> None:
+        cluster.start_sequencer()
+        cluster.await_all_ticks()
+        minute_ns = 60 * NS_PER_S
+        cluster.kernel.sleep((2 * minute_ns - cluster.kernel.now % minute_ns) / NS_PER_S - 3.005)
+        ticks = [send_tick(number) for number in range(350)]
+        kill = cluster.kill()
+        ticks += [send_tick(number) for number in range(350, 360)]
+
+        commit_times = {record.id: at for at, record in cluster.journal}
+        assert max_commits / 4 < len({commit_times[tick.id] for tick in ticks[50:250]}) <= max_commits
+        closing_tick = next(tick for tick in ticks if tick.occurred_at % minute_ns < NS_PER_S)
+        for event in closing_tick, kill:
+            assert cluster.journaled(event)[0] < 0.04
+        assert max(cluster.journaled(tick)[0] for tick in ticks) < 0.15
 
     cluster.play(scene)

@@ -48,9 +48,10 @@ from quorum.streams.workers.sequencer.intake import (
 )
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, loss_alert
 from quorum.streams.workers.sequencer.numbering import crash_alert
-from quorum.streams.workers.sequencer.pace import TRANSACTION_S, Pace
+from quorum.streams.workers.sequencer.pace import MIN_INTERVAL_S, TRANSACTION_S, Pace
 from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
+from quorum.streams.workers.sequencer.routine_ticks import ROUTINE_INTERVAL_S, RoutineTicks
 from quorum.streams.workers.sequencer.sharing import Readers, Subscription
 from quorum.streams.workers.sequencer.writer import Journal
 from quorum.streams.workers.strategy.attached import AttachedStrategies
@@ -154,6 +155,7 @@ class Sequencer(WorkerService):
         self._backlog_checked_at = 0
         """When the inputs were last known to have no older records."""
         self._pace = pace or Pace()
+        self._routine_ticks = RoutineTicks()
         self._desk_lead = DeskLead(kafka, partition, {})
         self._gather_until_s = 0.0
         """Until when inputs are collected for the next transaction, by the monotonic clock."""
@@ -237,6 +239,7 @@ class Sequencer(WorkerService):
         self._books = {book.name: book for book in assigned}
         self._start_times = {name: self._start_times.get(name, self._start_time(name)) for name in self._books}
         self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
+        self._routine_ticks = RoutineTicks(assigned)
 
         # The sequencer of the first book that ever ran refuses invalid records for all, so it must know every book.
         self._writes_shared_dead_letters = bool(first_book) and partition_of(first_book) == self._partition
@@ -399,7 +402,7 @@ class Sequencer(WorkerService):
     def _journal_inputs(self, inputs: Subscription) -> None:
         """Journal the available inputs, add clock events if they are due, and write everything in one transaction."""
         # 1. Read.
-        raw_records = self._poll_inputs(inputs)
+        raw_records = self._collect_inputs(inputs)
         now = self._journal_clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
 
@@ -434,8 +437,21 @@ class Sequencer(WorkerService):
         if busy_book_count > 0:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_book_count)
 
+    def _collect_inputs(self, inputs: Subscription) -> list[RawRecord]:
+        """Return the input records for the next transaction. While only routine ticks come, read on for a while."""
+        records = self._poll_inputs(inputs)
+        new_records = records
+        while new_records and not inputs.is_behind and self._routine_ticks.register(new_records, time.monotonic()):
+            until_clock_event_s = (self._next_clock_at - self._journal_clock()) / NS_PER_S
+            wait_s = min(self._written_s + ROUTINE_INTERVAL_S - time.monotonic(), until_clock_event_s)
+            if wait_s < MIN_INTERVAL_S or self.waits_for:
+                break
+            new_records = inputs.poll(wait_s, MIN_INTERVAL_S, self._instruments)
+            records += new_records
+        return records
+
     def _poll_inputs(self, inputs: Subscription) -> list[RawRecord]:
-        """Return the input records for the next transaction.
+        """Return the input records that have come.
 
         A sequencer that is not behind first lets inputs gather, so that it needs fewer transactions. If none have come,
         it waits for one, but no longer than until its next clock event.

@@ -171,12 +171,16 @@ class Moments:
 
         An archive's bars come exactly at their close, or never.
         """
+        # A book that reads each instrument's bars by themselves waits for none.
+        reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
+        if not reads_other_bars:
+            return
+
         first, bar = next(iter(self.bars.items()))
         own_close = _close(first.calendar, bar)
         is_live = is_catching_up or first.market.bar_delay
         grace = self._grace if is_live or first.market.forming else 0
         free_until = self._free_until(now) if is_live else 0
-        reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
 
         for instrument, missed in self._missed.items():
             is_expected = missed < MAX_MISSED and instrument.market.closed_until < bar.end
@@ -187,10 +191,10 @@ class Moments:
                 usual = close + delay if is_usual else close
 
                 # A compared instrument is awaited even if its market closes later. Any other is awaited only if it
-                # closes at the same time, and the book reads the bars of several instruments together.
+                # closes at the same time.
                 if instrument in self._compared and close >= own_close and (usual > own_close or is_live):
                     yield instrument, now + grace if self._later else max(max(usual, now) + grace, free_until)
-                elif close == own_close and reads_other_bars:
+                elif close == own_close:
                     yield instrument, max(close, now) + grace if grace else now
 
     def _free_until(self, now: int) -> int:

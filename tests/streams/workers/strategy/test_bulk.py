@@ -11,6 +11,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
+from quorum.strategies.host import moments
 from quorum.strategies.host.follower import StrategyRunner
 from tests.support.agents.builders import BTC, ETH, at, backlog, bar, quote, trade
 from tests.support.strategies.rules import rule_book, rule_file
@@ -103,3 +104,12 @@ def test_no_record_of_an_idle_period_brings_an_answer(seed: int) -> None:
         else:
             idle_period = runner.idle_period
     assert idle_count > len(journal) * 0.7
+
+
+def test_a_bar_makes_a_rule_that_reads_only_its_own_instrument_look_at_no_other() -> None:
+    live = LiveBook(BOOKS[0])
+    live.send(trade(0.5, 100.0, 1), trade(0.5, 100.0, 2, ETH))
+    with patch.object(moments, "_close", side_effect=moments._close) as close:
+        live.send(trade(1, 100.0, 3))
+    assert live.journal[-2].targets  # type: ignore[attr-defined]
+    close.assert_not_called()

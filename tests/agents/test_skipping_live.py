@@ -80,7 +80,7 @@ BUGS: dict[str, tuple[object, str, object]] = {
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(*BUGS[bug])  # type: ignore[call-overload]
+    monkeypatch.setattr(*BUGS[bug])
     with pytest.raises(AssertionError):
         sum(compare_hostile(seed, monkeypatch) for seed in range(6))
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.ingestion import late_bars
 from quorum.books.files import load_book
 from quorum.connectors.voters import offline_voters
+from quorum.market.bars import grace_ns
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -262,6 +263,6 @@ def test_a_live_bar_is_not_checked_against_all_that_came_before_it(step: int) ->
         for minute in range(1, 5)
         for delay_ms, name in enumerate(names[::step], 1)
     ]
-    with patch.object(late_bars, "grace_ns", wraps=late_bars.grace_ns) as grace_ns:
+    with patch.object(late_bars, "grace_ns", wraps=grace_ns) as counted:
         Backtest(book, Data([Frame.of_events(bars, names)])).complete()
-    assert grace_ns.call_count < 10 * len(bars)
+    assert counted.call_count < 10 * len(bars)

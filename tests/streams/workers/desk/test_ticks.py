@@ -1,18 +1,20 @@
 """A desk on a worker spends little on each tick and on each fetch, and still reports exactly how far it has come."""
 
+from typing import Any
 from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents import running
+from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import BookPaused, ClockTicked
 from quorum.streams.workers.desk.book_runner import MAX_SUMMARY_AGE, BookRunner
 from tests.support.simulation.dense import backlog
 
 
-def after(record: Event, kind: type[Event], delay_ns: int = 0, **fields: str) -> Event:
+def after(record: Event, kind: type[Event], delay_ns: int = 0, **fields: Any) -> Event:
     """Return the journal record that follows `record`."""
     at = record.observed_at + delay_ns
     seq = record.seq + 1
@@ -22,9 +24,9 @@ def after(record: Event, kind: type[Event], delay_ns: int = 0, **fields: str) ->
 def test_a_backlog_takes_few_steps() -> None:
     journal = backlog(2_000)
     runner = BookRunner(journal[0].book)
-    with patch.object(running, "step", wraps=running.step) as step:
+    with patch.object(running, "step", wraps=step) as counted:
         runner.feed(journal)
-    assert step.call_count < 20
+    assert counted.call_count < 20
     assert runner.seq == len(journal)
 
 

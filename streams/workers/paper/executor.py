@@ -52,6 +52,8 @@ SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
 GATHER_S = 0.02
 """Shortest pause between turns, each of which may cost a transaction. It delays a fill's report, and changes none."""
+BYTES_AT_ONCE = 1_000_000
+"""How much of the journal is decoded before the accounts process it: about 5,000 records."""
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0
@@ -345,17 +347,7 @@ class PaperExecutor(WorkerService):
         until_due_s = max((next_due_at - self._clock()) / NS_PER_S, 0.0)
         messages = self._reader.poll(min(until_due_s, LONGEST_WAIT_S))
         self._is_behind = len(messages) >= MAX_RECORDS
-        for message in messages:
-            self._route_record(message)
-        self._apply_newest_progress()
-
-        for book in list(self.books.values()):  # a copy, because a book that fails is removed
-            if book.has_unexpected_orders:
-                self._drop_unexpected_orders(book)
-            try:
-                book.advance()
-            except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
-                self._give_up(book, error)
+        self._process_messages(messages)
 
         self._derive_if_lost(ORDERS, lambda book: book.is_missing_orders, self._restore_orders)
         self._derive_if_lost(BOOKS, lambda book: book.is_missing_settings_answer, self._restore_settings_answers)
@@ -363,6 +355,38 @@ class PaperExecutor(WorkerService):
         self._reread_skipped_records()
         if time.monotonic() >= self._next_snapshot_s:
             self._save_snapshots()
+
+    def _process_messages(self, messages: Sequence[Message]) -> None:
+        """Hand one poll's Kafka records to the accounts, and run those as far as the desk has come."""
+        # The desk's output goes first, so that the journal can be processed as it is decoded.
+        journal_name = self._kafka.name(JOURNAL)
+        frames = []
+        for message in messages:
+            if message.topic() == journal_name:
+                frames.append(message)
+            else:
+                self._route_record(message)
+        self._apply_newest_progress()
+
+        # In a backlog, one poll may have more records than an account queues. It would have to read them again.
+        queued_bytes = 0
+        for frame in frames:
+            self._route_record(frame)
+            queued_bytes += len(frame.value() or b"")
+            if queued_bytes >= BYTES_AT_ONCE:
+                self._advance_books()
+                queued_bytes = 0
+        self._advance_books()
+
+    def _advance_books(self) -> None:
+        """Run each account over its waiting records, and give up any that fails."""
+        for book in list(self.books.values()):  # a copy, because a book that fails is removed
+            if book.has_unexpected_orders:
+                self._drop_unexpected_orders(book)
+            try:
+                book.advance()
+            except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
+                self._give_up(book, error)
 
     def _route_record(self, message: Message) -> None:
         """Hand a Kafka record's events to their books' accounts. A progress report waits for the end of the poll."""

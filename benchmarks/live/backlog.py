@@ -112,6 +112,8 @@ def work_off(deployment: Deployment, workload: Workload, case: str) -> Backlog:
     if not (backlog.answers and backlog.orders):
         raise SystemExit(f"the backlog led to {backlog.answers} answers of the strategy and {backlog.orders} orders")
     seconds = {role: spent - control.cost.seconds[role] for role, spent in backlog.cost.seconds.items()}
+    if seconds["sequencer"] <= 0:
+        raise SystemExit("the sequencer's start varied by more than the backlog cost; pass more --ticks")
     return backlog._replace(cost=Cost(backlog.cost.prices - control.cost.prices, seconds))
 
 

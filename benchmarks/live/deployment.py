@@ -65,6 +65,7 @@ class Deployment:
             "QUORUM_PAPER_DIR": str(folder / "books"),
             "QUORUM_TRUST_DIR": str(folder / "trusted"),
             "XDG_STATE_HOME": str(folder / "state"),
+            "TMPDIR": str(folder),  # a killed worker leaves its temporary files behind
             "QUORUM_TOKEN_DIR": str(folder / "tokens"),
         }
         self.metrics_ports: dict[str, int] = {}

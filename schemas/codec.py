@@ -121,6 +121,10 @@ class Catalogue:
         """Decode an event that was validated before `encode` wrote it. Only msgspec's own checks are repeated."""
         return self._decoder.decode(payload)
 
+    def decode_trusted_lines(self, lines: bytes) -> list[Event]:
+        """Decode such events, one a line, much faster than one by one. Any white space separates them."""
+        return self._decoder.decode_lines(lines)
+
     def plain_json(self, payload: bytes) -> bytes:
         """Return a record without what Schema Registry or Faust have added. Raises RefusedError if that fails."""
         payload = unframed(payload)
@@ -289,6 +293,7 @@ CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
 parse = CATALOGUE.parse
 decode = CATALOGUE.decode
 decode_trusted = CATALOGUE.decode_trusted
+decode_trusted_lines = CATALOGUE.decode_trusted_lines
 plain_json = CATALOGUE.plain_json
 
 

@@ -6,16 +6,13 @@ a sequencer needs to resume.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import cache, reduce
-from operator import or_
 from typing import Any
 
 import msgspec
 
-from quorum.schemas.base import Event
-from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.codec import UNREADABLE, decode_trusted_lines
 from quorum.schemas.fields import Count, Name
-from quorum.schemas.topics import EVENT_TYPES, FILLS, PARTITIONS, TOPICS
+from quorum.schemas.topics import FILLS, PARTITIONS, TOPICS
 from quorum.schemas.wire import Headers
 from quorum.streams.transports.kafka.settings import partition_of
 
@@ -97,13 +94,6 @@ def frame_headers(checkpoint: SequencerCheckpoint, record_count: int) -> Headers
 _decode_checkpoint = msgspec.json.Decoder(SequencerCheckpoint).decode
 
 
-@cache
-def _events_decoder() -> msgspec.json.Decoder[Event]:
-    """Return the decoder of journal records. It is built at first use, because it resolves every event's type hints."""
-    any_event: Any = reduce(or_, EVENT_TYPES)
-    return msgspec.json.Decoder(any_event)
-
-
 def read_frame(
     partition: int, value: bytes, headers: Iterable[tuple[str, Any]], decode_line: Callable[[bytes], Any] | None = None
 ) -> tuple[SequencerCheckpoint, list[Any]] | None:
@@ -118,7 +108,7 @@ def read_frame(
         return None
     try:
         checkpoint = _decode_checkpoint(header_by_name.get("position") or b"")
-        records = [*map(decode_line, unpack(value))] if decode_line else _events_decoder().decode_lines(value)
+        records = [*map(decode_line, unpack(value))] if decode_line else decode_trusted_lines(value)
     except UNREADABLE:
         return None
     if len(records) != line_count:  # `decode_lines` takes any white space for a separator, and skips empty lines

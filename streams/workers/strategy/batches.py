@@ -5,15 +5,12 @@ converted only by the reader that needs the other one.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache, cached_property, reduce
-from operator import or_
-from typing import Any
+from functools import cached_property
 
 import msgspec
 
 from quorum.schemas.base import Event
-from quorum.schemas.codec import UNREADABLE, encode_lines
-from quorum.schemas.topics import EVENT_TYPES
+from quorum.schemas.codec import UNREADABLE, decode_trusted_lines, encode_lines
 from quorum.streams.transports.raw_records import RecordHead
 
 MAX_JOINED_RECORDS = 20_000
@@ -58,7 +55,7 @@ class EncodedRecords(msgspec.Struct, frozen=True):
     def decode(self) -> list[Event]:
         """Return the records; none unless all are readable and as claimed, since a frame counts only as a whole."""
         try:
-            records = _events_decoder().decode_lines(self.lines)
+            records = decode_trusted_lines(self.lines)
         except UNREADABLE:
             return []
 
@@ -66,13 +63,6 @@ class EncodedRecords(msgspec.Struct, frozen=True):
         is_consecutive = seqs == [*range(self.first_seq, self.first_seq + len(seqs))]
         is_of_book = {record.book for record in records} == {self.book}
         return records if is_of_book and is_consecutive and seqs[-1] == self.last_seq else []
-
-
-@cache
-def _events_decoder() -> msgspec.json.Decoder[Event]:
-    """Return the decoder of journal records. It is built at first use, because it resolves every event's type hints."""
-    any_event: Any = reduce(or_, EVENT_TYPES)
-    return msgspec.json.Decoder(any_event)
 
 
 def split_by_book(records: Iterable[Event], next_offset: int) -> list[BookBatch]:

@@ -124,12 +124,12 @@ class RunDir:
         """
         if self._written and self._written.types.isdisjoint(types):
             return iter(())
-        heads = _heads(types)
+        heads = line_heads(types)
         return self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
 
     def pick[E: Event](self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
         """Return the events of these types whose id is in `ids`, by id. Of a repeated id, the first counts."""
-        heads = _heads(types)
+        heads = line_heads(types)
         starts = [head + msgspec.json.encode(id)[1:] for head in heads for id in ids]
         width = min(map(len, starts), default=0)
         wanted = set(ids)
@@ -143,7 +143,7 @@ class RunDir:
 
     def holding[E: Event](self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
         """Return a topic's events of these types whose JSON line contains any of the byte strings in `marks`."""
-        heads = _heads(types)
+        heads = line_heads(types)
         lines = (line for line in self._lines(topic) if line.startswith(heads) and any(mark in line for mark in marks))
         return self._decoded(topic, types, lines)
 
@@ -216,6 +216,6 @@ class RunDir:
             raise ArchiveError(f"{path}: contains an invalid event ({error}); the file may be truncated") from None
 
 
-def _heads(types: Sequence[type[Event]]) -> tuple[bytes, ...]:
+def line_heads(types: Sequence[type[Event]]) -> tuple[bytes, ...]:
     """Return the first bytes of lines with events of these types."""
     return tuple(_TYPE + cls.__name__.encode() + b'","id":"' for cls in types)

@@ -1,11 +1,12 @@
 """Finds how far the log of a live session is complete, if each of its topics was copied up to another moment.
 
 A quiet topic looks like one that was cut off. Only the desk can tell them apart, so it decides on the journal again,
-up to the first event that lies beyond the end of its topic. Nothing is compared here: that is left to the audit.
+up to the first event that lies beyond the end of its topic. Nothing is compared here: that is left to the audit,
+which gets the digests of the events, so that the desk need not run twice.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -13,8 +14,9 @@ import msgspec
 from quorum.agents.running import RunningBook
 from quorum.display.formats import moment
 from quorum.files.size_limits import file_lines
-from quorum.replay.audit.live import is_report, read_journal, spans_of
-from quorum.replay.audit.log import EventHead
+from quorum.replay.audit.journal import JournalReader
+from quorum.replay.audit.live import RebuiltSpan, VersionSpan, is_report, restore_if_different, spans_of
+from quorum.replay.audit.log import EventDigests, EventHead
 from quorum.replay.code_version import this_software
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.runs.rundir import LOG, RunDir
@@ -25,6 +27,8 @@ from quorum.schemas.topics import TOPIC_OF
 
 MAX_LAG_MIN = 15
 """Time by which a topic of a healthy lake may end before another. From then on, an alert says that it is behind."""
+_FAILURES = QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError
+"""What a desk raises at a forged record or state. The audit reports it."""
 
 
 class Point(NamedTuple):
@@ -45,6 +49,8 @@ class Extent(NamedTuple):
     """Which later records the log knows of, and why they are left out; empty if there are none."""
     is_overdue: bool = False
     """Whether the desk had gone on for over `MAX_LAG_MIN` after what is missing."""
+    rebuilt: Sequence[RebuiltSpan] = ()
+    """What the desk has made of the records up to `last`, apart from the spans in which it has failed."""
 
 
 def extent_of(run: RunDir, book: str, length: int, progress: Event | None, on_record: Callable[[int], None]) -> Extent:
@@ -52,38 +58,116 @@ def extent_of(run: RunDir, book: str, length: int, progress: Event | None, on_re
 
     Topics may have been copied up to different times, so the desk is run again to find the first missing event.
     `book` is the book's name, `length` is that of the journal, `progress` is the desk's last progress report, and
-    `on_record` receives the number of each record as it is processed.
+    `on_record` receives the number of the last record that is done.
     """
-    ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
-    reported = Point(progress.seq, progress.observed_at) if progress else Point()
-    reached = max(reported, *(point for point, _ in ends.values()))
-    last = Point()
-    overdue_before = reached.at - MAX_LAG_MIN * NS_PER_MIN
-
-    def lacks(topic: str, seq: int, count: int) -> bool:
-        """Return whether a topic ends before it has `count` events of the journal record `seq`."""
-        end, count_at_end = ends[topic]
-        return (seq, count) > (end.seq, count_at_end)
-
-    for record, events, is_own in _decisions(run, book):
-        on_record(record.seq)
-        is_overdue = record.observed_at < overdue_before
-        why = ""
-        if events is None and record.seq > reached.seq:
-            why = f"the desk cannot process record {record.seq:,}"
-        elif events and (is_own or not is_overdue):  # another release may never have emitted them
-            counts = Counter(TOPIC_OF[type(event)] for event in events)
-            if short := [f"`{topic}`" for topic, count in counts.items() if lacks(topic, record.seq, count)]:
-                why = f"the lake's copy of {' and '.join(short)} ends before the events of record {record.seq:,}"
-        if why:
-            return Extent(last, f"records {record.seq:,} to {max(length, reached.seq):,}, because {why}", is_overdue)
-        last = Point(record.seq, record.observed_at)
+    search = _Search(run, book, progress, on_record)
+    reached = search.reached
+    for span in spans_of(run):
+        if incomplete := search.first_incomplete(span):
+            record, why = incomplete
+            rest = f"records {record.seq:,} to {max(length, reached.seq):,}, because {why}"
+            return Extent(search.last, rest, search.is_overdue(record.observed_at), search.rebuilt)
 
     # Every record has its events, but the other topics may go on beyond the journal's end.
+    last = search.last
     if reached.seq <= last.seq:
-        return Extent(last)
+        return Extent(last, rebuilt=search.rebuilt)
     rest = f"records {last.seq + 1:,} to {reached.seq:,}, because the lake's copy of `{JOURNAL}` ends before them"
-    return Extent(last, rest, last.at < overdue_before)
+    return Extent(last, rest, search.is_overdue(last.at), search.rebuilt)
+
+
+class _Search:
+    """Runs a book's desk on its journal, one release's span after the other, while the log has all of its events."""
+
+    def __init__(self, run: RunDir, book: str, progress: Event | None, on_record: Callable[[int], None]) -> None:
+        self._journal = JournalReader(run.root / LOG / f"{JOURNAL}.jsonl")
+        self._running = RunningBook(book)
+        self._has_failed = False
+        self._on_record = on_record
+        self._ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
+        reported = Point(progress.seq, progress.observed_at) if progress else Point()
+        self.reached = max(reported, *(point for point, _ in self._ends.values()))
+        """The last record that the live desk is known to have processed."""
+        self.last = Point()
+        """The last record so far whose events the log has."""
+        self.rebuilt: list[RebuiltSpan] = []
+
+    def is_overdue(self, at: int) -> bool:
+        """Return whether the live desk has gone on for over `MAX_LAG_MIN` after the time `at`, in ns."""
+        return at < self.reached.at - MAX_LAG_MIN * NS_PER_MIN
+
+    def first_incomplete(self, span: VersionSpan) -> tuple[Event, str] | None:
+        """Process the next span. Return the record before which the log must end, and why; None if there is none."""
+        self._begin(span)
+        digests = EventDigests()
+        incomplete = self._process_while_complete(span, digests)
+        if not self._has_failed:
+            ended = self._running.snapshot() if span.last == self.last.seq else b""
+            self.rebuilt.append(RebuiltSpan(span, self.last.seq, digests, ended))
+        return incomplete
+
+    def _begin(self, span: VersionSpan) -> None:
+        """Continue from the state that was saved at an upgrade. That also ends an earlier failure."""
+        try:
+            if span.began and self._has_failed:
+                self._running.restore(span.began)
+            elif span.began:
+                restore_if_different(self._running, span.began)
+            self._has_failed = False
+        except _FAILURES:
+            self._has_failed = True
+
+    def _process_while_complete(self, span: VersionSpan, digests: EventDigests) -> tuple[Event, str] | None:
+        """Advance `last` through a span, and add its events to `digests`. Return as `first_incomplete` does."""
+        for records in self._journal.batches(span.first, span.last):
+            first_seq = records[0].seq
+            for record, events in self._decisions(records):
+                if why := self._why_incomplete(record, events, span):
+                    self._advance(records[: record.seq - first_seq])
+                    return record, why
+                digests.add(events or ())
+            self._advance(records)
+        return None
+
+    def _advance(self, complete: Sequence[Event]) -> None:
+        """Move `last` to the end of these records, if there are any."""
+        if complete:
+            self.last = Point(complete[-1].seq, complete[-1].observed_at)
+            self._on_record(self.last.seq)
+
+    def _decisions(self, records: Sequence[Event]) -> Iterator[tuple[Event, list[Event] | None]]:
+        """Yield each record that is no quiet tick, and its events. From a failure on, yield every record with None."""
+        done = 0
+        if not self._has_failed:
+            for record in self._running.skip_quiet_ticks(records):
+                done = record.seq - records[0].seq
+                try:
+                    events = self._running.process(record)
+                except _FAILURES:
+                    self._has_failed = True
+                    break
+                yield record, events
+        if self._has_failed:
+            yield from ((record, None) for record in records[done:])
+
+    def _why_incomplete(self, record: Event, events: list[Event] | None, span: VersionSpan) -> str:
+        """Return why the log must end before a record, or an empty string if it need not."""
+        if events is None and record.seq > self.reached.seq:
+            return f"the desk cannot process record {record.seq:,}"
+        if not events:
+            return ""
+        if self.is_overdue(record.observed_at) and span.software not in (None, this_software()):
+            return ""  # another release may never have emitted them
+
+        counts = Counter(TOPIC_OF[type(event)] for event in events)
+        if short := [f"`{topic}`" for topic, count in counts.items() if self._lacks(topic, record.seq, count)]:
+            return f"the lake's copy of {' and '.join(short)} ends before the events of record {record.seq:,}"
+        return ""
+
+    def _lacks(self, topic: str, seq: int, count: int) -> bool:
+        """Return whether a topic ends before it has `count` events of the journal record `seq`."""
+        end, count_at_end = self._ends[topic]
+        return (seq, count) > (end.seq, count_at_end)
 
 
 def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
@@ -97,26 +181,3 @@ def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
             count = count + 1 if head.seq == last.seq else 1
             last = Point(head.seq, head.observed_at)
     return last, count
-
-
-def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | None, bool]]:
-    """Yield each record, its events, and whether this release decided on it live.
-
-    After a failure, the events are None until the state that was saved at the next upgrade.
-    """
-    spans = {span.first: span for span in spans_of(run)}
-    running = RunningBook(book)
-    is_own = True
-    has_failed = False
-    for record in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
-        try:
-            if span := spans.get(record.seq):
-                is_own = span.software in (None, this_software())
-                has_failed = False
-                if span.began:
-                    running.restore(span.began)
-            events = None if has_failed else running.process(record)
-        except QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError:  # the audit reports it
-            events = None
-            has_failed = True
-        yield record, events, is_own

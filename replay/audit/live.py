@@ -8,7 +8,7 @@ proves the spans that it can repeat, and names those that need another one.
 import zlib
 from array import array
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import pairwise
@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from quorum.agents.policy.executor_kind import shows_real_executor
 from quorum.agents.running import RunningBook
-from quorum.files.size_limits import file_lines
-from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
+from quorum.replay.audit.journal import JournalReader, read_journal
+from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventDigests, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches
 from quorum.replay.code_version import Software, this_software
@@ -30,7 +30,7 @@ from quorum.runs.rundir import SUMMARY, RunDir
 from quorum.runs.unjournaled import Unjournaled
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.codec import UNREADABLE, decode, encode
+from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
@@ -40,7 +40,7 @@ from quorum.schemas.events.operations import ProcessingFailed
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""
 OnRecord = Callable[[int], None]
-"""Receives the number of each journal record, to show the progress."""
+"""Receives the number of the last journal record that is done, to show the progress."""
 
 
 class VersionSpan(NamedTuple):
@@ -53,6 +53,24 @@ class VersionSpan(NamedTuple):
     """The release of Quorum; None if the log does not state it."""
     began: bytes
     """Snapshot from which the release started; empty at the start of the journal."""
+
+
+class RebuiltSpan(NamedTuple):
+    """What the desk has made of a span while the end of a lake was searched. The audit need not run it again."""
+
+    span: VersionSpan
+    last_seq: int
+    """The last record that was processed. The span goes on after it if the log was cut there."""
+    events: EventDigests
+    ended: bytes
+    """Snapshot after the span's last record; empty if no other span follows."""
+
+    def covers(self, span: VersionSpan) -> bool:
+        """Return whether these are all records of a span in the cut log, and were processed from its known start."""
+        is_same_span = (span.first, span.began) == (self.span.first, self.span.began)
+        has_known_start = span.first == 1 or bool(span.began)
+        has_records = self.last_seq >= span.first
+        return is_same_span and has_known_start and has_records and span.last in (None, self.last_seq)
 
 
 class _IncompleteLog(CheckedLog):
@@ -117,16 +135,30 @@ class _IncompleteLog(CheckedLog):
                 yield f"the {what} some events (records {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
-def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_record: OnRecord) -> Audited:
+def audit_live(
+    run_dir: Path,
+    book: Book,
+    code: AllowedCode,
+    counts: Mapping[str, int],
+    opened: ExitStack,
+    on_record: OnRecord,
+    rebuilt: Sequence[RebuiltSpan],
+) -> Audited:
     """Audit a live session: run the trading core on its journal again, and compare the events with the log.
 
-    `code` decides whether the strategy is run again too. `opened` closes the files, and `on_record` reports progress.
+    `code` decides whether the strategy is run again too, and `counts` are the journal's records by type. `opened`
+    closes the files, and `on_record` reports progress. `rebuilt` are the spans on which the core has already run.
     Raises as `replay.audit.run.audit` does.
     """
-    audited = _with_inputs(_audit_orders(run_dir, book, opened, on_record), Unjournaled.read(run_dir))
+    run = RunDir(run_dir)
+    audited = _audit_orders(run_dir, book, opened, on_record, rebuilt)
+    outside = (
+        f"the session's journal: prices, texts, commands and verdicts came from outside; its {origin_of_fills(run)}"
+    )
+    audited = replace(audited, trusted=(outside, *trusted_searches(counts), *audited.trusted))
+    audited = _with_inputs(audited, Unjournaled.read(run_dir))
 
     # A strategy that answers differently fails the audit only if this release made all of its answers.
-    run = RunDir(run_dir)
     has_other_release = any(span.software not in (None, this_software()) for span in spans_of(run))
     try:
         _rerun(run, book, code)
@@ -160,11 +192,13 @@ def _rerun(run: RunDir, book: Book, code: AllowedCode) -> None:
         CheckingFollower(book.name, first, code).feed(read_journal(journal))
 
 
-def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_record: OnRecord) -> Audited:
+def _audit_orders(
+    run_dir: Path, book: Book, opened: ExitStack, on_record: OnRecord, rebuilt: Sequence[RebuiltSpan]
+) -> Audited:
     """Audit the desk's events in order. If that fails, find out whether events were lost, and raise DivergedError."""
     try:
         in_order = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
-        return _audit(run_dir, book, in_order, on_record)
+        return _audit(run_dir, book, in_order, on_record, rebuilt)
     except DivergedError as first:
         # The second attempt needs a journal without gaps.
         times = array("q")
@@ -176,7 +210,7 @@ def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_record: OnRec
         # It matches the events in any order, to tell lost events from altered ones.
         log = _IncompleteLog(run_dir / "log", opened, times)
         try:
-            rest = _audit(run_dir, book, log, on_record)
+            rest = _audit(run_dir, book, log, on_record, rebuilt=())
         except DivergedError as error:
             raise (error if log.lost else first) from None
         losses = " and ".join(log.losses())
@@ -188,31 +222,32 @@ def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_record: OnRec
     )
 
 
-def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord) -> Audited:
+def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord, rebuilt: Sequence[RebuiltSpan]) -> Audited:
     """Run the desk on the journal, one release's span at a time, compare its events with `log`, and sum up."""
     reports = log.set_aside("alerts", is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
 
-    journal = run_dir / "log" / f"{JOURNAL}.jsonl"
+    path = run_dir / "log" / f"{JOURNAL}.jsonl"
+    journal = JournalReader(path)
     spans = list(spans_of(RunDir(run_dir)))
     unproven: list[str] = []
     failure = None
     seq = 0
     differs_at = 0
-    has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
+    has_settings = isinstance(next(read_journal(path), None), BookChangeRequested)
     running = RunningBook(book.name, None if has_settings else book)
+    rebuilt = rebuilt if has_settings else ()  # they were made without `book`
 
     for span in spans:
         # At an upgrade, the rebuilt state must equal the saved one. After an unproven span, the saved one is trusted.
         if span.began and unproven:
             running.restore(_rewritten(span.began, RunningBook(book.name, None)))
-        elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None)):
+        elif span.began and restore_if_different(running, span.began):
             differs_at = differs_at or span.first
-            running.restore(span.began)
 
         # A difference in another release's span proves nothing, so that span is skipped and named.
         try:
-            seq = _repeat(running, journal, span, log, on_record)
+            seq = _reuse(running, rebuilt, span, log) or _repeat(running, journal, span, log, on_record)
         except QuorumError as error:
             if span.software in (None, this_software()) or not isinstance(error, DivergedError | RefusedError):
                 raise
@@ -231,9 +266,7 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord) -> A
             f" it was altered, or {saved_by} keeps it differently: audit it with that release. {rest}"
         )
 
-    fills = origin_of_fills(RunDir(run_dir))
-    trusted = [f"the session's journal: prices, texts, commands and verdicts came from outside; its {fills}"]
-    trusted += trusted_searches(RunDir(run_dir).counts(JOURNAL))
+    trusted = []
     if reports:
         trusted.append(f"{reports:,} alerts that were not raised by the session's agents")
     if versions:
@@ -276,6 +309,14 @@ def origin_of_fills(run: RunDir) -> str:
         return f"fills ({simulated:,}) were simulated, as the book has no real account"
     on_paper = f", apart from {simulated:,} more that were simulated" if simulated else ""
     return f"fills ({real:,}) were reported by the book's executor{on_paper}"
+
+
+def restore_if_different(running: RunningBook, saved: bytes) -> bool:
+    """Continue from the state that was saved at an upgrade, and return whether that differs from the rebuilt one."""
+    is_different = running.snapshot() != _rewritten(saved, RunningBook(running.name, None))
+    if is_different:
+        running.restore(saved)
+    return is_different
 
 
 def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
@@ -322,24 +363,31 @@ def _range_in_words(span: VersionSpan) -> str:
     return f"journal records {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
-def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: CheckedLog, on_record: OnRecord) -> int:
+def _reuse(running: RunningBook, rebuilt: Sequence[RebuiltSpan], span: VersionSpan, log: CheckedLog) -> int:
+    """Pass over a span if it was rebuilt before, and the log has the same events. Return the `seq` of its last record.
+
+    Otherwise return 0 and change nothing. Only repeating the span can name its first difference.
+    """
+    known = next((candidate for candidate in rebuilt if candidate.covers(span)), None)
+    if known is None or not log.advance_if_equal(known.events):
+        return 0
+    if known.ended:
+        running.restore(known.ended)
+    return known.last_seq
+
+
+def _repeat(
+    running: RunningBook, journal: JournalReader, span: VersionSpan, log: CheckedLog, on_record: OnRecord
+) -> int:
     """Feed a span to the agents, compare their events with the log, and return the `seq` of the last record."""
     seq = span.first - 1
     try:
-        for record in read_journal(journal):
-            if record.seq < span.first:
-                continue
-            if span.last is not None and record.seq > span.last:
-                break
-            if record.seq != seq + 1:
-                raise DivergedError(
-                    f"{JOURNAL}.jsonl: journal record {record.seq} follows {seq}; if the missing entries are market"
-                    " data from an archive, name it with --archive"
-                )
-            seq = record.seq
+        for records in journal.batches(span.first, span.last):
+            for record in running.skip_quiet_ticks(records):
+                for event in running.process(record):
+                    log.derived(event)
+            seq = records[-1].seq
             on_record(seq)
-            for event in running.process(record):
-                log.derived(event)
     except QuorumError:
         log.settle()  # events rebuilt before the error may already differ
         raise
@@ -354,12 +402,3 @@ def is_report(line: bytes) -> bool:
     except UNREADABLE:
         return False
     return alert.type == ProcessingFailed.__name__ or not alert.seq
-
-
-def read_journal(path: Path) -> Iterator[Event]:
-    """Yield the records of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
-    for number, line in enumerate(file_lines(path), 1):
-        try:
-            yield decode(line.removesuffix(b"\n"))
-        except RefusedError as error:
-            raise ArchiveError(f"{path}:{number}: {error}") from None

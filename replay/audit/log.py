@@ -1,9 +1,11 @@
 """Compares a recorded log with rebuilt events: each event must be the next line of its file."""
 
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from hashlib import sha256
 from io import SEEK_CUR, BufferedReader, BytesIO
+from itertools import islice
 from pathlib import Path
 
 import msgspec
@@ -55,6 +57,28 @@ class EventHead(msgspec.Struct, frozen=True):
     id: str = ""
     seq: int = 0
     observed_at: int = 0
+
+
+class EventDigests:
+    """The digests of rebuilt events by topic, by which a log can be compared with them later, in constant memory."""
+
+    def __init__(self) -> None:
+        self.counts = Counter[str]()
+        self._sums = {topic: sha256() for topic in FileLog.topics}
+
+    def add(self, events: Iterable[Event]) -> None:
+        """Add the next events, as the lines that a log must have."""
+        for event in events:
+            topic = FILE_OF[type(event)]
+            self.counts[topic] += 1
+            self._sums[topic].update(encode(event) + b"\n")
+
+    def matches(self, topic: str, lines: Iterable[bytes]) -> bool:
+        """Return whether these lines are exactly a topic's events."""
+        recorded = sha256()
+        for line in lines:
+            recorded.update(line)
+        return recorded.digest() == self._sums[topic].digest()
 
 
 class LogEndedError(Exception):
@@ -135,6 +159,21 @@ class CheckedLog:
             self._files[topic].seek(start)
         for event in rebuilt:
             self._expect_line(event)
+
+    def advance_if_equal(self, rebuilt: EventDigests) -> bool:
+        """Return whether each file continues with these events. Only if all do, those lines count as compared."""
+        starts = {topic: self._files[topic].tell() for topic in rebuilt.counts}
+        is_equal = all(
+            rebuilt.matches(topic, islice(self._files[topic], count)) for topic, count in rebuilt.counts.items()
+        )
+        for topic, start in starts.items():
+            self._files[topic].seek(start)
+
+        if is_equal:
+            for topic, count in rebuilt.counts.items():
+                for line in islice(self._files[topic], count):
+                    self._equal(topic, line, 1)
+        return is_equal
 
     def _expect_line(self, event: Event) -> None:
         """Compare an event with the next line of its file. Raises DivergedError or LogEndedError unless they match."""

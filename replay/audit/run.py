@@ -11,7 +11,7 @@ from pathlib import Path
 
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.audit.live import audit_live
+from quorum.replay.audit.live import RebuiltSpan, audit_live
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.replay import Repeated
 from quorum.replay.audit.targets import AllowedCode
@@ -31,13 +31,15 @@ def audit(
     *,
     archive_changed: bool = False,
     on_progress: Callable[[int, int], None] = lambda _done, _total: None,
+    rebuilt: Sequence[RebuiltSpan] = (),
 ) -> Audited:
     """Audit a run. `archive` is the location of its market data, if that has moved since the replay.
 
     `code` are the user's copies of the book's strategy and risk file, which are then run again. Without them, the
     journal's targets are taken on trust, unless they come from a rule of the library. If they raise where the log of a
     failed replay ends, the result has that error. `archive_changed` trusts what the summary says about the archive.
-    For a live session, `on_progress` receives the number of records done, and their total.
+    For a live session, `on_progress` receives the number of records done, and their total. If the session
+    has just been read from a lake, `rebuilt` is what its `Extent` has already made of the journal.
 
     Raises DivergedError at the first difference, StoppedError if an agent fails (again), and ArchiveError if the log
     cannot be read or was not kept in full.
@@ -72,5 +74,5 @@ def audit(
     with ExitStack() as opened:
         if place is None or is_live:
             total = sum(counts.values())
-            return audit_live(run_dir, book, allowed, opened, lambda seq: on_progress(seq, total))
+            return audit_live(run_dir, book, allowed, counts, opened, lambda seq: on_progress(seq, total), rebuilt)
         return Repeated(run, book, allowed, replayed, place, counts, opened).audited(archive_changed=archive_changed)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.state.snapshot import NEVER
+from quorum.replay.audit.journal import in_batches
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
@@ -137,10 +138,17 @@ class CheckingFollower(StrategyRunner):
 
     def feed(self, records: Iterable[Event]) -> None:
         """Run the strategy on journal records. Raises DivergedError if its output differs from the log's."""
-        for record in records:
+        for batch in in_batches(records):
             if not self.has_ended:
-                self._follow(record)
-                self.seq = record.seq
+                self._follow_batch(batch)
+
+    def _follow_batch(self, records: Sequence[Event]) -> None:
+        """Follow records until the book ends. Unlike a live strategy, this lets an error end the audit."""
+        for record in self.running.skip_quiet_ticks(records, until=lambda: self.due):
+            self.seq = record.seq
+            self._follow(record)
+            if self.has_ended:
+                return
 
     def _follow_input(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
         """Handle a record as live, but raise DivergedError at an answer that the risk file has not given again."""

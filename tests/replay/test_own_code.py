@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.running import RunningBook
 from quorum.books.files import load_book
 from quorum.market.frame import Frame
-from quorum.replay.audit.live import read_journal
+from quorum.replay.audit.journal import read_journal
 from quorum.replay.audit.run import audit
 from quorum.runs.log import JOURNAL, FileLog
 from quorum.runs.rundir import BOOK, RunDir

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.audit.live import read_journal
+from quorum.replay.audit.journal import read_journal
 from quorum.replay.audit.run import audit
 from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import DivergedError

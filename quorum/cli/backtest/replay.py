@@ -267,7 +267,10 @@ def audit(
         try:
             with gc_paused(), staged_progress() as show:
                 on_progress = partial(show, "rebuilding")
-                audited = repeat(root, place, code or (), archive_changed=archive_changed, on_progress=on_progress)
+                rebuilt = session.extent.rebuilt if session else ()
+                audited = repeat(
+                    root, place, code or (), archive_changed=archive_changed, on_progress=on_progress, rebuilt=rebuilt
+                )
         except QuorumError as error:
             if as_json:
                 print_json({"software": software, "error": str(error)})

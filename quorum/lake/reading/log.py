@@ -7,7 +7,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import accumulate, groupby, product
+from itertools import accumulate, batched, groupby, product
 from typing import Any, NamedTuple, NoReturn
 
 import pyarrow as pa
@@ -22,6 +22,7 @@ from quorum.lake.format.layout import read_file, values_of
 from quorum.lake.format.records import BATCH_ROWS, records_in, segments_of
 from quorum.lake.format.verify import file_fault, verify_partitions
 from quorum.replay.audit.extent import Point
+from quorum.replay.audit.journal import BATCH_RECORDS
 from quorum.runs.log import DERIVED_TOPICS, FileLog
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
@@ -47,6 +48,8 @@ _READ = *FileLog.topics, DEAD_LETTERS
 """The topics whose rows count for the progress."""
 _ORIGINS = {CONTROL: (CONTROL,), FILLS: (FILLS, PAPER_FILLS)}
 """The topics that a journal's commands and fills come from."""
+_WITH_ORIGINAL = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in _ORIGINS) - {DifferenceFound}
+"""The types of those records. A sequencer halts a book with a difference of its own, which was never on a topic."""
 
 
 class Lacking(NamedTuple):
@@ -155,10 +158,9 @@ class ClusterLake(LakeLog):
             if frame := read_frame(partition_of(book), record.value or b"", headers.items()):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
-                    # A sequencer halts a book with a difference of its own, which was never on a topic.
-                    has_original = type(entry) is not DifferenceFound
-                    if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
-                        self._journaled[topic][input_digest(entry)] = Point(entry.seq, entry.observed_at)
+                    if type(entry) in _WITH_ORIGINAL:
+                        point = Point(entry.seq, entry.observed_at)
+                        self._journaled[TOPIC_OF[type(entry)]][input_digest(entry)] = point
                 # The records of one transaction share their position, and the lake may end between them.
                 if entries and entries[-1].seq == frame[0].seqs[book]:
                     self._position = frame[0]
@@ -253,7 +255,7 @@ class EmbeddedLake(LakeLog):
             self._advance(len(rows))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
-        return ([entry] for entry in self.events(JOURNAL, book))
+        return map(list, batched(self.events(JOURNAL, book), BATCH_RECORDS, strict=False))
 
     def inputs(self) -> Iterator[RawRecord]:
         for manifest, topic in product(self._manifests, ONE_BOOK_TOPICS):

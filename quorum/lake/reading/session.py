@@ -1,20 +1,25 @@
 """Turns a live session in a lake into the folder of a run, which every command and page can read.
 
-    check the files ─▶ export all they have ─▶ find the last complete entry ─▶ export up to there ─▶ measure
+    check the files ─▶ export all they have ─▶ find the last complete entry ─▶ copy up to there ─▶ measure
 
 Every event in the folder was recorded live; none is simulated or rebuilt. The steps stream through temporary files.
 """
 
+from collections import deque
 from collections.abc import Iterator
-from itertools import islice
+from itertools import groupby, islice
+from operator import methodcaller
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.console import staged_progress
+from quorum.files.size_limits import file_lines
+from quorum.lake.reading.cutting import copy_until
 from quorum.lake.reading.log import LakeLog, open_lake
 from quorum.market.frame import Frame
 from quorum.replay.audit.extent import MAX_LAG_MIN, Extent, extent_of
@@ -22,17 +27,18 @@ from quorum.replay.audit.live import origin_of_fills
 from quorum.replay.audit.log import Audited
 from quorum.reports.measures.price_samples import BATCH_ROWS, PriceSampler
 from quorum.reports.pages.outputs import finish
-from quorum.runs.log import SUMS, FileLog
-from quorum.runs.rundir import BOOK, LOG, RunDir
+from quorum.runs.log import SUMS
+from quorum.runs.rundir import BOOK, LOG, RunDir, line_heads
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import book_of, with_past_instruments
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.topics import BOOKS, EVENT_TYPES, JOURNAL
+from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.event_log import BookLog
-from quorum.streams.ops.export import Exported, copy_log, export
+from quorum.streams.ops.export import Exported, copy_log
+from quorum.streams.ops.input_check import check_inputs
 from quorum.streams.transports.raw_records import RawRecord
 
 
@@ -74,21 +80,24 @@ class ExportedSession(NamedTuple):
         )
 
 
-class _FolderLog(BookLog):
-    """A lake's log, read again from its export. What an export does not have still comes from the lake."""
+class _InputsOfLake(BookLog):
+    """What the search for missing inputs reads of a lake. The journal comes from its export, which is faster."""
 
-    def __init__(self, run: RunDir, lake: LakeLog) -> None:
-        self._run = run
+    def __init__(self, whole: RunDir, lake: LakeLog) -> None:
+        self._whole = whole
         self._lake = lake
         self.where = lake.where
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
-        if topic not in FileLog.topics:
-            return self._lake.events(topic, book)
-        return self._run.events(topic, *EVENT_TYPES)
+        return self._lake.events(topic, book)
 
     def journal(self, book: str) -> Iterator[list[Event]]:
-        return ([entry] for entry in self.events(JOURNAL, book))
+        """Yield only the last of consecutive market events. They are no inputs of one book, but move its clock."""
+        heads = line_heads(MARKET_EVENTS)
+        lines = file_lines(self._whole.root / LOG / f"{JOURNAL}.jsonl")
+        for is_market_data, consecutive in groupby(lines, methodcaller("startswith", heads)):
+            for line in deque(consecutive, maxlen=1) if is_market_data else consecutive:
+                yield [decode_trusted(line)]
 
     def inputs(self) -> Iterator[RawRecord]:
         return self._lake.inputs()
@@ -117,8 +126,18 @@ def read_session(where: str, book: str, out: Path) -> ExportedSession:
                 f"{where}: no entry of {lake.book} is complete{rest}; if the book or the archiver has just started,"
                 " try again in a minute, or else see `quorum ops lake status`"
             )
-        exported = export(_FolderLog(run, lake), lake.book, out, last=extent.last.seq)
+        exported = copy_until(run.root, out, extent.last.seq)
+        _write_newest_settings(lake, out)
+        check_inputs(_InputsOfLake(run, lake), lake.book, out).write(out)
     return ExportedSession(lake, replace(exported, duplicates=whole.duplicates), extent)
+
+
+def _write_newest_settings(lake: LakeLog, out: Path) -> None:
+    """Write `book.json` from the log in the same folder. Raises LogError if that has no settings."""
+    changes = list(RunDir(out).events(BOOKS, BookChanged))
+    if not changes:
+        raise LogError(f"{lake.where} has no settings for book {lake.book}: its topic `{BOOKS}` lacks them")
+    (out / BOOK).write_bytes(msgspec.json.format(encode(book_of(changes[-1].settings)), indent=2) + b"\n")
 
 
 def measure(folder: Path, exported: Exported, sentence: str) -> None:

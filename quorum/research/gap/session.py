@@ -13,7 +13,7 @@ import numpy as np
 
 from quorum.archive.reader.event_reader import RANKS
 from quorum.market.frame import BAR, Frame, Ints
-from quorum.replay.audit.live import read_journal
+from quorum.replay.audit.journal import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.runs.log import JOURNAL, matches_sums
 from quorum.runs.rundir import RunDir

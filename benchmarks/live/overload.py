@@ -23,6 +23,8 @@ FACTOR = 3
 BURST_SHARE = 0.2
 """Size of the burst that shows what the book can take, as a share of a backlog."""
 BURST_SPAN_S = 0.1
+BURST_LEAD_SHARE = 0.05
+"""Share of the burst that is not timed."""
 SAMPLE_S = 3.0
 KILL_PATIENCE_S = 60.0
 
@@ -75,10 +77,17 @@ def _capacity_per_s(deployment: Deployment, workload: Workload) -> float:
     observer = deployment.observer
     burst = int(workload.backlog * BURST_SHARE)
     expected = observer.prices + burst
-    began = time.time_ns()
-    send_span(deployment.topics, Prices(workload), burst, BURST_SPAN_S, began)
+    seq_before = observer.processed_seqs[BOOK]
+    send_span(deployment.topics, Prices(workload), burst, BURST_SPAN_S, time.time_ns())
     deployment.expect("the burst's end", lambda: observer.has_processed(expected))
-    return burst / ((time.time_ns() - began) / NS_PER_S)
+
+    # The time counts from a report within the burst, so that the sender's start does not make the book look slower.
+    reports = observer.seen(PROGRESS, "JournalProcessed")
+    first = next(report for report in reports if report.event.seq > seq_before + burst * BURST_LEAD_SHARE)
+    last = next(report for report in reports if report.event.seq >= observer.last_price_seqs[BOOK])
+    if first is last:
+        raise SystemExit("the desk took the whole burst at once; pass more --ticks")
+    return (last.event.seq - first.event.seq) / (last.at - first.at) * NS_PER_S
 
 
 @contextmanager

@@ -231,8 +231,8 @@ def _apply_ticks(desk: Desk, ticks: TickBlock) -> None:
     # Each watched price of a dirty instrument asks for a decision at its own time, so the last one counts.
     if desk.dirty:
         bounds = [_unwatched_prices(desk.instrument_list[index]) for index in ticks.indexes]
-        low, high = map(ticks.for_each_tick, zip(*bounds, strict=True))
-        watched_rows = ticks.rows[(ticks.prices < low) | (ticks.prices > high)]
+        min_prices, max_prices = map(ticks.for_each_tick, zip(*bounds, strict=True))
+        watched_rows = ticks.rows[(ticks.prices < min_prices) | (ticks.prices > max_prices)]
         if len(watched_rows) > 0:
             agenda.decide_at(desk, max(desk.now, ticks.frame.observed_at.item(watched_rows.max())))
 

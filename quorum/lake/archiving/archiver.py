@@ -12,7 +12,7 @@ from heapq import nlargest
 from itertools import accumulate, chain, compress, groupby
 from logging import getLogger
 from operator import countOf, lt, not_
-from typing import cast
+from typing import Any, cast
 from zlib import crc32
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
@@ -49,7 +49,11 @@ EVERY_S = 60.0
 MAX_HELD_BYTES = 32 << 20
 """Maximum size of buffered records, for all partitions together, as estimated by `PartitionArchiver`. Above it, reading
 waits, and segments are cut early."""
-PREFETCH = {"queued_min_messages": 10_000, "queued_max_messages_kbytes": 4 << 10, "fetch_max_bytes": 1 << 20}
+PREFETCH: dict[str, Any] = {
+    "queued_min_messages": 10_000,
+    "queued_max_messages_kbytes": 4 << 10,
+    "fetch_max_bytes": 1 << 20,
+}
 """Bounds on what librdkafka fetches ahead, for all partitions together. It checks its queue only before a fetch, and
 the journal expands several times when it is decompressed, so a fetch is small too."""
 THREADS = 4

@@ -160,14 +160,14 @@ class AdoptingExchange(SimulatedExchange):
     def submit(self, order: OrderRequested) -> list[Event]:
         """Submit a simulated order. From `GapStep.ORDER_DELAYS` on, it is delayed as much as in the live session."""
         if self._step >= GapStep.ORDER_DELAYS:
-            extra_ns = self._reports.order_delay(order, self._latency_ns) - self._latency_ns
+            extra_ns = self._reports.order_delay(order, self.latency_ns) - self.latency_ns
             order = replace(order, observed_at=order.observed_at + extra_ns)
         return super().submit(order)
 
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Cancel a simulated order. From `GapStep.ORDER_DELAYS` on, this is delayed as much as in the live session."""
         if self._step >= GapStep.ORDER_DELAYS:
-            extra_ns = self._reports.cancel_delay(request, self._latency_ns) - self._latency_ns
+            extra_ns = self._reports.cancel_delay(request, self.latency_ns) - self.latency_ns
             request = replace(request, observed_at=request.observed_at + extra_ns)
         return super().cancel(request)
 

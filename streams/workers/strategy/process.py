@@ -191,6 +191,8 @@ def _serve(pipe: Connection, name: str, ban_reasons: Mapping[str, str]) -> NoRet
         reply(pipe, code_digests)
         return ban_reasons.get(code_digests, "")
 
+    report_at_s = 0.0
+
     def report_progress() -> None:
         """Tell the parent that a record is finished, unless it has heard from this process lately."""
         nonlocal report_at_s

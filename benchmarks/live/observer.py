@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 import msgspec
-from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 
 from benchmarks.repeating import repeating
 from quorum.schemas.topics import CONTROL, JOURNAL, ORDERS, PROGRESS, TOPICS
@@ -82,7 +82,7 @@ def observing(kafka: Kafka) -> Iterator[Observer]:
     """Read committed events in a thread until the block ends."""
     observer = Observer()
     partitions = [
-        TopicPartition(kafka.name(topic.name), partition, OFFSET_BEGINNING)
+        TopicPartition(kafka.name(topic.name), partition, 0)
         for topic in TOPICS
         if topic.name in WATCHED_TOPICS
         for partition in range(topic.partitions)
@@ -90,10 +90,14 @@ def observing(kafka: Kafka) -> Iterator[Observer]:
 
     def read_next() -> None:
         message = consumer.poll(0.1)
-        if message is not None and not message.error():
+        if message is None:
+            return
+        if message.error():
+            print(f"  the observer: {message.error()}", flush=True)
+        else:
             observer.read((message.topic() or "").removeprefix(kafka.namespace), message.value() or b"")
 
-    with closing(Consumer(kafka.consumer("bench"))) as consumer:
+    with closing(Consumer(kafka.consumer("bench") | {"auto.offset.reset": "earliest"})) as consumer:
         consumer.assign(partitions)
         with repeating(read_next, 0):
             yield observer

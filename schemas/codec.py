@@ -14,6 +14,7 @@ from operator import or_
 from typing import Any
 
 import msgspec
+from msgspec import inspect
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check, check_read
@@ -23,7 +24,7 @@ from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.fields import PLAIN_DECIMAL
 from quorum.schemas.topics import EVENT_TYPES
-from quorum.schemas.values import record_test, unbounded
+from quorum.schemas.values import annotated, record_test, struct_of, unbounded
 
 Upcaster = Callable[[dict[str, Any]], dict[str, Any]]
 UPCASTERS: dict[tuple[str, int], Upcaster] = {}
@@ -82,9 +83,13 @@ class Catalogue:
         return msgspec.json.Decoder(union)
 
     @cached_property
-    def _flat_types(self) -> frozenset[type[Event]]:
-        """The types of ticks and bars. They have no decimals, no nested records and no older versions."""
-        return frozenset(kind for kind, version in self._versions.items() if kind in MARKET_EVENTS and version == 1)
+    def _fewest_quotes(self) -> dict[type[Event], int]:
+        """For ticks and bars, the number of quotation marks in a record that has only the required fields.
+
+        These types have no decimals, no nested records and no older versions.
+        """
+        flat_types = [kind for kind, version in self._versions.items() if kind in MARKET_EVENTS and version == 1]
+        return {kind: _quotes_of_required_fields(kind) for kind in flat_types}
 
     def parse(self, payload: bytes) -> Event | None:
         """Return a record's event without validating it, or None if only `decode` can read it or say what is wrong."""
@@ -110,11 +115,13 @@ class Catalogue:
             return self._read(payload)
 
         # Parsing may hide a repeated name or change a decimal. Neither has happened in canonical bytes. A tick or a bar
-        # has no decimals, so in any other spelling only its names need a check.
-        canonical = encode(event)
-        if canonical != payload and not (type(event) in self._flat_types and _has_distinct_names(payload, canonical)):
-            return self._read(payload)
-        check_read(event, printable=canonical.isascii() and _ESCAPE not in canonical and _DELETE not in canonical)
+        # has no decimals, so in any other spelling only its names need a check. Usually it has no room for a repeat.
+        fewest_quotes = self._fewest_quotes.get(type(event))
+        if fewest_quotes is None or payload.count(_QUOTE) != fewest_quotes:
+            canonical = encode(event)
+            if canonical != payload and (fewest_quotes is None or not _has_distinct_names(payload, canonical)):
+                return self._read(payload)
+        check_read(event, printable=payload.isascii() and _ESCAPE not in payload and _DELETE not in payload)
         return event
 
     def decode_trusted(self, payload: bytes) -> Event:
@@ -197,6 +204,14 @@ def version_of(kind: type[Event]) -> int:
     field = next(field for field in msgspec.structs.fields(kind) if field.name == "v")
     version = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
     return int(version)
+
+
+def _quotes_of_required_fields(kind: type[Event]) -> int:
+    """Return the number of quotation marks around the names and texts of a flat event's required fields and type."""
+    required = [field for field in struct_of(kind).fields if field.required]
+    text_count = sum(isinstance(annotated(field.type)[0], inspect.StrType) for field in required)
+    type_name_and_text = 2
+    return 2 * (len(required) + text_count + type_name_and_text)
 
 
 def _has_distinct_names(payload: bytes, canonical: bytes) -> bool:

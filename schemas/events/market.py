@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from itertools import zip_longest
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
@@ -12,6 +12,7 @@ from quorum.schemas.fields import PRICE, Depth, FundingRate, MarketPrice, Name, 
 
 FUNDING = "funding"
 BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with falling bids and rising asks"
+_UNKNOWN: Final = "unknown"
 MAX_OUTSIDE_FACTOR = 2
 """An open or a close above this multiple of its bar's high, or below the low divided by it, is taken for an error."""
 
@@ -66,13 +67,13 @@ class TradeTicked(Event, frozen=True, kw_only=True):
     """Price of the trade."""
     size: Size
     """Quantity traded."""
-    side: Literal["buy", "sell", "unknown"] = "unknown"
+    side: Literal["buy", "sell", "unknown"] = _UNKNOWN
     """Side of the aggressor."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
-        if self.side == "unknown":
-            msgspec.structs.force_setattr(self, "side", "unknown")
+        if self.side is not _UNKNOWN and self.side == _UNKNOWN:
+            msgspec.structs.force_setattr(self, "side", _UNKNOWN)
 
     def contradiction(self) -> tuple[str, str] | None:
         """Return the field and the reason if a coin or a currency has a negative price; otherwise None."""

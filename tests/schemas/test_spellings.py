@@ -30,6 +30,12 @@ def spelled(fields: list[tuple[str, object]], random: Random) -> bytes:
     return random.choice([b"", b"", b'\0\0\0\0"']) + f"{{{text}}}".encode()
 
 
+def test_a_record_with_only_its_required_fields_has_the_fewest_quotes() -> None:
+    required_only = [{name: value for name, value in record.items() if name != "depth"} for record in RECORDS]
+    counts = {record["type"]: json.dumps(record).count('"') for record in required_only}
+    assert {kind.__name__: count for kind, count in CATALOGUE._fewest_quotes.items()} == counts
+
+
 def outcome(read, payload: bytes) -> bytes | str:
     try:
         return encode(read(payload))

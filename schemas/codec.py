@@ -209,9 +209,9 @@ def version_of(kind: type[Event]) -> int:
 def _quotes_of_required_fields(kind: type[Event]) -> int:
     """Return the number of quotation marks around the names and texts of a flat event's required fields and type."""
     required = [field for field in struct_of(kind).fields if field.required]
-    text_count = sum(isinstance(annotated(field.type)[0], inspect.StrType) for field in required)
+    texts = [field for field in required if isinstance(annotated(field.type)[0], inspect.StrType)]
     type_name_and_text = 2
-    return 2 * (len(required) + text_count + type_name_and_text)
+    return 2 * (len(required) + len(texts) + type_name_and_text)
 
 
 def _has_distinct_names(payload: bytes, canonical: bytes) -> bool:

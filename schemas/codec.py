@@ -121,8 +121,27 @@ class Catalogue:
             canonical = encode(event)
             if canonical != payload and (fewest_quotes is None or not _has_distinct_names(payload, canonical)):
                 return self._read(payload)
-        check_read(event, printable=payload.isascii() and _ESCAPE not in payload and _DELETE not in payload)
+        check_read(event, printable=_is_printable(payload))
         return event
+
+    def decode_canonical_lines(self, lines: bytes) -> list[Event] | None:
+        """Decode and validate events that are written as `encode_lines` writes them, faster than one by one.
+
+        Return None if only `decode` can read one of the lines, or say what is wrong with it.
+        """
+        if len(lines) > MAX_RECORD_BYTES:
+            return None
+        printable = _is_printable(lines)
+        versions = self._versions
+        try:
+            events = self._decoder.decode_lines(lines)
+            for event in events:
+                if event.v != versions[type(event)]:
+                    return None
+                check_read(event, printable=printable)
+        except (*UNREADABLE, RefusedError):
+            return None
+        return events if encode_lines(events) == lines else None
 
     def decode_trusted(self, payload: bytes) -> Event:
         """Decode an event that was validated before `encode` wrote it. Only msgspec's own checks are repeated."""
@@ -204,6 +223,11 @@ def version_of(kind: type[Event]) -> int:
     field = next(field for field in msgspec.structs.fields(kind) if field.name == "v")
     version = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
     return int(version)
+
+
+def _is_printable(json: bytes) -> bool:
+    """Return True if the texts in this JSON certainly have only printable ASCII characters."""
+    return json.isascii() and _ESCAPE not in json and _DELETE not in json
 
 
 def _quotes_of_required_fields(kind: type[Event]) -> int:
@@ -307,6 +331,7 @@ def _refusal(kind: str, event_id: str, error: Exception) -> RefusedError:
 CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
 parse = CATALOGUE.parse
 decode = CATALOGUE.decode
+decode_canonical_lines = CATALOGUE.decode_canonical_lines
 decode_trusted = CATALOGUE.decode_trusted
 decode_trusted_lines = CATALOGUE.decode_trusted_lines
 plain_json = CATALOGUE.plain_json

@@ -9,6 +9,7 @@ import gzip
 import io
 import zlib
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, cast
 
@@ -83,24 +84,34 @@ class _Bounded(io.RawIOBase):
         return count
 
 
-def lines(stream: BinaryIO, place: object) -> Iterator[bytes]:
-    """Yield the lines of a stream with their line ends. Raises ArchiveError if a line exceeds `MAX_LINE_BYTES`.
+def line_batches(stream: BinaryIO, place: object) -> Iterator[list[bytes]]:
+    """Yield the lines of a stream with their line ends, in batches, which is faster than reading each.
 
-    They are split in blocks, which is faster than reading each.
+    Raises ArchiveError if a line exceeds `MAX_LINE_BYTES`, after the lines before it.
     """
     count = 0
     while block := stream.read(BLOCK_BYTES):
         *whole, last = io.BytesIO(block).readlines()
-        yield from whole
+        yield whole
         count += len(whole) + 1
         if not last.endswith(b"\n"):
             last += stream.readline(MAX_LINE_BYTES)
         if len(last) > MAX_LINE_BYTES:  # the others are shorter than a block
             raise ArchiveError(f"{place}: line {count:,} has more than {MAX_LINE_BYTES:,} bytes")
-        yield last
+        yield [last]
+
+
+def file_line_batches(path: Path) -> Iterator[list[bytes]]:
+    """Yield the `line_batches` of a file."""
+    with path.open("rb") as file:
+        yield from line_batches(file, path)
+
+
+def lines(stream: BinaryIO, place: object) -> Iterator[bytes]:
+    """Return the `line_batches` of a stream line by line."""
+    return chain.from_iterable(line_batches(stream, place))
 
 
 def file_lines(path: Path) -> Iterator[bytes]:
-    """Yield the `lines` of a file."""
-    with path.open("rb") as file:
-        yield from lines(file, path)
+    """Return the `lines` of a file."""
+    return chain.from_iterable(file_line_batches(path))

@@ -5,7 +5,7 @@ a run with `sha256sum -c`. A run keeps a full log, only its decisions, or no log
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import ClassVar, Literal, Protocol
@@ -86,6 +86,13 @@ class FileLog:
         self._count = self._count + 1
         self._seq = event.seq
         self._events[JOURNAL].append(event)
+
+    def journal_batch(self, events: Sequence[Event]) -> None:
+        """Log inputs whose derived events do not follow them directly. This is faster than logging each."""
+        if self._count >= BATCH_EVENTS:
+            self._hand_over(self._flush())
+        self._count = self._count + len(events)
+        self._events[JOURNAL] += events
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 
-from quorum.files.size_limits import file_lines
+from quorum.files.size_limits import file_line_batches
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode
+from quorum.schemas.codec import decode, decode_canonical_lines
 from quorum.schemas.errors import ArchiveError, DivergedError, RefusedError
 
 BATCH_RECORDS = 4_096
@@ -15,7 +15,15 @@ BATCH_RECORDS = 4_096
 
 def read_journal(path: Path) -> Iterator[Event]:
     """Yield the records of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
-    for number, line in enumerate(file_lines(path), 1):
+    number = 1
+    for lines in file_line_batches(path):
+        yield from decode_canonical_lines(b"".join(lines)) or _decode_each(lines, path, number)
+        number += len(lines)
+
+
+def _decode_each(lines: Iterable[bytes], path: Path, first_number: int) -> Iterator[Event]:
+    """Yield the records of a file's lines, which begin with line `first_number`. Raises as `read_journal` does."""
+    for number, line in enumerate(lines, first_number):
         try:
             yield decode(line.removesuffix(b"\n"))
         except RefusedError as error:

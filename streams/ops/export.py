@@ -9,12 +9,12 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from hashlib import sha256
-from itertools import chain, takewhile
 from pathlib import Path
 
 import msgspec
 
 from quorum.runs.log import DERIVED_TOPICS, FileLog
+from quorum.runs.rundir import BOOK
 from quorum.runs.unjournaled import Unjournaled
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
@@ -62,14 +62,18 @@ def export(
     if exported.journal_entries == 0:
         raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook.md#lost-topic")
 
-    settings = logged_settings or book
-    if settings is None:
-        raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
-    (out / "book.json").write_bytes(msgspec.json.format(encode(settings), indent=2) + b"\n")
+    write_settings(logged_settings or book, event_log.where, name, out)
 
     if market_data and not has_all_inputs:  # a rehearsal is audited against its archive instead
         _find_unjournaled_inputs(event_log, name, out).write(out)
     return exported
+
+
+def write_settings(settings: Book | None, where: str, name: str, out: Path) -> None:
+    """Write `book.json` to `out`. Raises LogError without settings, naming `where` the book `name` was read."""
+    if settings is None:
+        raise LogError(f"{where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
+    (out / BOOK).write_bytes(msgspec.json.format(encode(settings), indent=2) + b"\n")
 
 
 def _find_unjournaled_inputs(event_log: BookLog, name: str, out: Path) -> Unjournaled:
@@ -87,14 +91,17 @@ def copy_log(
 
     Returns a summary, and the book's newest settings if the log has any. Raises DivergedError if the journal has a gap.
     """
-    journal = chain.from_iterable(event_log.journal(name))
+    journal = event_log.journal(name)
     file_log = FileLog(out)
     newest_settings = None
+    copied_seq = 0
     derived_count = 0
     duplicate_count = 0
     try:
-        records = takewhile(lambda record: record.seq <= last_seq, journal)
-        copied_seq = _copy_journal(records, file_log, event_log.where, name, market_data=market_data)
+        for records in _journal_until(journal, last_seq, event_log.where, name):
+            copied_seq += len(records)
+            kept = records if market_data else [record for record in records if type(record) not in MARKET_EVENTS]
+            file_log.journal_batch(kept)
 
         # A desk that was killed sends its last events again, and the audit expects each only once.
         for topic in DERIVED_TOPICS:
@@ -113,19 +120,22 @@ def copy_log(
     return Exported(copied_seq, derived_count, duplicate_count, log_sha256), newest_settings
 
 
-def _copy_journal(records: Iterable[Event], file_log: FileLog, where: str, book: str, *, market_data: bool) -> int:
-    """Write a book's journal records to `file_log`, and return the `seq` of the last one; 0 if there is none.
+def _journal_until(batches: Iterable[list[Event]], last_seq: int, where: str, book: str) -> Iterator[list[Event]]:
+    """Yield the batches of a book's journal, up to the record `last_seq`.
 
-    Market events are written only with `market_data`. Raises DivergedError for a gap, naming `where` they were read.
+    Raises DivergedError for a gap, naming `where` they were read.
     """
-    copied_seq = 0
-    for record in records:
-        if record.seq != copied_seq + 1:
-            raise DivergedError(f"{where}: journal records of {book} are missing between {copied_seq} and {record.seq}")
-        copied_seq = record.seq
-        if market_data or type(record) not in MARKET_EVENTS:
-            file_log.journal(record)
-    return copied_seq
+    seq = 0
+    for records in batches:
+        seq_before = seq
+        for record in records:
+            if record.seq > last_seq:
+                yield records[: seq - seq_before]
+                return
+            if record.seq != seq + 1:
+                raise DivergedError(f"{where}: journal records of {book} are missing between {seq} and {record.seq}")
+            seq += 1
+        yield records
 
 
 def _flag_duplicates(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:

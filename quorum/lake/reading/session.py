@@ -13,7 +13,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
@@ -37,7 +36,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.event_log import BookLog
-from quorum.streams.ops.export import Exported, copy_log
+from quorum.streams.ops.export import Exported, copy_log, write_settings
 from quorum.streams.ops.input_check import check_inputs
 from quorum.streams.transports.raw_records import RawRecord
 
@@ -127,17 +126,10 @@ def read_session(where: str, book: str, out: Path) -> ExportedSession:
                 " try again in a minute, or else see `quorum ops lake status`"
             )
         exported = copy_until(run.root, out, extent.last.seq)
-        _write_newest_settings(lake, out)
+        changes = list(RunDir(out).events(BOOKS, BookChanged))
+        write_settings(book_of(changes[-1].settings) if changes else None, lake.where, lake.book, out)
         check_inputs(_InputsOfLake(run, lake), lake.book, out).write(out)
     return ExportedSession(lake, replace(exported, duplicates=whole.duplicates), extent)
-
-
-def _write_newest_settings(lake: LakeLog, out: Path) -> None:
-    """Write `book.json` from the log in the same folder. Raises LogError if that has no settings."""
-    changes = list(RunDir(out).events(BOOKS, BookChanged))
-    if not changes:
-        raise LogError(f"{lake.where} has no settings for book {lake.book}: its topic `{BOOKS}` lacks them")
-    (out / BOOK).write_bytes(msgspec.json.format(encode(book_of(changes[-1].settings)), indent=2) + b"\n")
 
 
 def measure(folder: Path, exported: Exported, sentence: str) -> None:

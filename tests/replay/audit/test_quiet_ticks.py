@@ -10,12 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
+from quorum.files import size_limits
 from quorum.lake.reading.session import read_session
 from quorum.replay.audit import journal, live
 from quorum.replay.audit.run import audit
 from quorum.replay.code_version import this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
-from quorum.schemas.codec import encode_lines
+from quorum.schemas.codec import decode, decode_canonical_lines, encode_lines
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.market import TradeTicked
 from quorum.streams.ops.export import export
@@ -65,7 +66,11 @@ def processed_seqs() -> Iterator[list[int]]:
 @contextmanager
 def one_record_at_a_time() -> Iterator[None]:
     """Let the audit process every record by itself, and reuse nothing."""
-    with patch.object(journal, "BATCH_RECORDS", 1), patch.object(live.RebuiltSpan, "covers", return_value=False):
+    with (
+        patch.object(journal, "BATCH_RECORDS", 1),
+        patch.object(journal, "decode_canonical_lines", return_value=None),
+        patch.object(live.RebuiltSpan, "covers", return_value=False),
+    ):
         yield
 
 
@@ -112,9 +117,10 @@ def test_the_records_before_an_invalid_one_of_their_batch_are_checked(rig: Rig, 
     export(rig.log, NAME, tmp_path)
     with (tmp_path / "log/journal.jsonl").open("ab") as file:
         file.write(b"no event\n")
-    with processed_seqs() as seqs, pytest.raises(QuorumError, match="not JSON"):
+    count = len(rig.entries(Event))
+    with processed_seqs() as seqs, pytest.raises(QuorumError, match=f"journal.jsonl:{count + 1}: .*not JSON"):
         audit(tmp_path)
-    assert max(seqs) == len(rig.entries(Event))
+    assert max(seqs) == count
 
 
 def test_a_lake_ends_at_the_quiet_tick_before_a_record_that_stops_the_desk(rig: Rig, tmp_path: Path) -> None:
@@ -158,10 +164,13 @@ def test_each_record_is_validated_and_decided_once_across_an_upgrade(
     for source in (tmp_path / "run", cluster_lake(tmp_path / "lake", topics)):
         with (
             patch.object(live, "_rerun"),  # the strategy has a desk of its own
-            patch.object(journal, "decode", wraps=journal.decode) as decode,
+            patch.object(size_limits, "BLOCK_BYTES", 1),  # nothing is read ahead
+            patch.object(journal, "decode_canonical_lines", wraps=decode_canonical_lines) as in_bulk,
+            patch.object(journal, "decode", wraps=decode) as singly,
             processed_seqs() as seqs,
         ):
             assert "every byte equal" in succeed("audit", source)
-        assert decode.call_count == len(topics["journal"]) + 1  # the first record says whether it has the settings
+        line_count = singly.call_count + sum(call.args[0].count(b"\n") for call in in_bulk.call_args_list)
+        assert line_count == len(topics["journal"]) + 1  # the first record says whether it has the settings
         assert len(seqs) == len(set(seqs))
         assert tick.seq not in seqs

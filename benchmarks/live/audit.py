@@ -48,15 +48,17 @@ def _archived_messages(deployment: Deployment) -> Counter[str]:
 def archive(deployment: Deployment, lake: str, in_lake: Counter[str]) -> Counter[str]:
     """Run an archiver until the lake has what the observer has seen.
 
-    `in_lake` is the number of messages by topic that the lake has already. Return the new numbers.
+    `in_lake` is at least the number of messages by topic that the lake has already. Return the new numbers.
     """
     missing = deployment.observer.messages - in_lake
     deployment.start_worker("archiver", "--lake", lake, "--every", FLUSH_EVERY_S)
     deployment.expect("the archiver to catch up", lambda: _archived_messages(deployment) >= missing)
     deployment.expect("the archiver's other topics", deployment.is_quiet)
-    added = _archived_messages(deployment)
     deployment.stop("archiver")
-    return in_lake + added
+
+    # A stop writes further messages, which no metric shows any more. The observer gets a moment to see them too.
+    deployment.expect("the roles to rest", deployment.is_quiet)
+    return deployment.observer.messages.copy()
 
 
 @contextmanager

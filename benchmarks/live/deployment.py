@@ -151,7 +151,7 @@ class Deployment:
         """Watch the roles for a moment, and return whether none of them was busy."""
         before = self.cpu_seconds()
         time.sleep(QUIET_WINDOW_S)
-        return max(self.cpu_seconds(before).values()) < QUIET_CORES * QUIET_WINDOW_S
+        return max(self.cpu_seconds(before).values(), default=0) < QUIET_CORES * QUIET_WINDOW_S
 
     @contextmanager
     def profiled(self, case: str) -> Iterator[None]:

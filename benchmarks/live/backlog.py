@@ -75,9 +75,11 @@ def trading(setup: Setup, workload: Workload) -> Iterator[Deployment]:
             answering_books = {answer.event.book for answer in observer.seen(JOURNAL, "TargetsStated")}
             return len(answering_books) == workload.book_count and bool(observer.seen(JOURNAL, "OrderFilled"))
 
-        with warming(deployment, workload) as sent:
+        with warming(deployment, workload):
             deployment.expect("the first fill", has_traded)
-        deployment.expect("the warm-up's end", lambda: observer.has_processed(sent.value))
+
+        # The prices sent are no measure here: a new book misses those from before its sequencer has subscribed.
+        deployment.expect("the warm-up's end", lambda: deployment.is_quiet() and observer.has_processed(0))
         yield deployment
 
 

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, cast
 
+from unittest.mock import Mock
+
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -249,5 +251,23 @@ def test_ticks_share_a_transaction_unless_they_may_lead_to_an_order(
         for event in closing_tick, kill:
             assert cluster.journaled(event)[0] < 0.04
         assert max(cluster.journaled(tick)[0] for tick in ticks) < 0.15
+
+    cluster.play(scene)
+
+
+def test_a_busy_sequencer_that_keeps_up_lets_nothing_overtake(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(monkeypatch, record_s=0)
+
+    def scene() -> None:
+        cluster.start_sequencer()
+        cluster.await_all_ticks()
+        overtake = Mock(side_effect=AssertionError("nothing waits"))
+        monkeypatch.setattr(inputs.InputPartitions, "_pop_urgent", overtake)
+        monkeypatch.setattr(inputs.UrgentReader, "fetch", overtake)
+        for _ in range(500):
+            fill = cluster.fill()
+            cluster.kernel.sleep(0.004)
+        assert cluster.journaled(fill)[0] < 0.1
+        overtake.assert_not_called()
 
     cluster.play(scene)

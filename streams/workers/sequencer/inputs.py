@@ -249,14 +249,21 @@ class InputPartitions:
         """
         if only_urgent or self._ready_count() == 0:
             self._fetch(wait_s)
-        self._fetch_urgent_if_behind()
 
-        if self._start_or_check_urgent_wait(only_urgent=only_urgent):
+        # Usually this poll returns everything, and there is nothing to overtake.
+        leaves_records = only_urgent or self._awaited_sources or self._was_fetch_full or len(self._buffer) > MAX_RECORDS
+        if leaves_records:
+            self._fetch_urgent()
+        else:
+            self._urgent_reader.on_caught_up()
+
+        if leaves_records and self._must_urgent_overtake(only_urgent=only_urgent):
             records = self._pop_urgent()
         elif only_urgent:
             records = []
         else:
             records = self._pop_oldest(min(self._ready_count(), MAX_RECORDS))
+        self._time_urgent_wait()
 
         # Once a partition has nothing buffered, its offset also passes what was skipped, such as transaction markers.
         for source in self._sources.values():
@@ -291,12 +298,8 @@ class InputPartitions:
 
     # Overtaking
 
-    def _fetch_urgent_if_behind(self) -> None:
-        """During a backlog, fetch the new commands and fills into the buffer, through their separate consumer."""
-        if not self.is_behind:
-            self._urgent_reader.on_caught_up()
-            return
-
+    def _fetch_urgent(self) -> None:
+        """Fetch the new commands and fills into the buffer during a backlog, through their separate consumer."""
         fetch_offsets = {
             (source.topic, source.topic_partition.partition): source.fetch_offset for source in self._urgent_sources
         }
@@ -307,14 +310,23 @@ class InputPartitions:
             self._buffer.sort(key=_merge_time_of)
             self._update_awaited_sources(offset_sum_before_fetch)
 
-    def _start_or_check_urgent_wait(self, *, only_urgent: bool) -> bool:
-        """Return whether the buffered commands and fills must overtake now. Their wait is timed from the first call."""
-        if not any(source.buffered_bytes for source in self._urgent_sources):
+    @property
+    def _has_urgent_buffered(self) -> bool:
+        return any(source.buffered_bytes for source in self._urgent_sources)
+
+    def _time_urgent_wait(self) -> None:
+        """Start the clock if a poll has left a command or a fill in the buffer, and stop it if none is left."""
+        if not (self._buffer and self._has_urgent_buffered):
             self._urgent_waits_since_s = None
-            return False
-        if self._urgent_waits_since_s is None:
+        elif self._urgent_waits_since_s is None:
             self._urgent_waits_since_s = time.monotonic()
-        if time.monotonic() - self._urgent_waits_since_s >= MAX_URGENT_WAIT_S:
+
+    def _must_urgent_overtake(self, *, only_urgent: bool) -> bool:
+        """Return whether the buffer has commands or fills that must go ahead of older records now."""
+        if not self._has_urgent_buffered:
+            return False
+        waits_since_s = self._urgent_waits_since_s
+        if waits_since_s is not None and time.monotonic() - waits_since_s >= MAX_URGENT_WAIT_S:
             return True
 
         # Before their time is up, they go only together, so that a kill comes after the fills that preceded it.
@@ -328,7 +340,6 @@ class InputPartitions:
         """Remove the commands and fills from the buffer, and return them in order of time."""
         popped = [item for item in self._buffer if item.source.topic in URGENT_TOPICS]
         self._buffer = [item for item in self._buffer if item.source.topic not in URGENT_TOPICS]
-        self._urgent_waits_since_s = None
         records = self._hand_out(popped)
 
         # A partition that has delivered nothing yet has the merge time 0, and counts as very old.

@@ -4,7 +4,6 @@ import threading
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, cast
-
 from unittest.mock import Mock
 
 import pytest
@@ -250,7 +249,8 @@ def test_ticks_share_a_transaction_unless_they_may_lead_to_an_order(
         closing_tick = next(tick for tick in ticks if tick.occurred_at % minute_ns < NS_PER_S)
         for event in closing_tick, kill:
             assert cluster.journaled(event)[0] < 0.04
-        assert max(cluster.journaled(tick)[0] for tick in ticks) < 0.15
+        # The simulated network adds up to 50 ms to a request, but no tick misses a transaction.
+        assert max(cluster.journaled(tick)[0] for tick in ticks) < 0.2
 
     cluster.play(scene)
 
@@ -261,6 +261,7 @@ def test_a_busy_sequencer_that_keeps_up_lets_nothing_overtake(monkeypatch: pytes
     def scene() -> None:
         cluster.start_sequencer()
         cluster.await_all_ticks()
+        monkeypatch.setattr(inputs, "MAX_RECORDS", TICKS)
         overtake = Mock(side_effect=AssertionError("nothing waits"))
         monkeypatch.setattr(inputs.InputPartitions, "_pop_urgent", overtake)
         monkeypatch.setattr(inputs.UrgentReader, "fetch", overtake)

@@ -190,16 +190,22 @@ class BookRunner:
 
         If a record is missing or cannot be applied, the book stops before it, and the last event reports that.
         """
-        new_records = [record for record in records if record.seq > self.seq]
-        if not new_records or self.failure is not None:
+        if self.failure is not None:
             return []
 
-        # A missing record may be a fill or a kill, so the book must not go on without it.
-        first = new_records[0]
-        if first.seq != self.seq + 1:
-            reason = f"record {first.seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
-            return [self.stop(StoppedError("journal", first.id, self.seq + 1, reason), first.observed_at)]
+        new_records, after_gap = _split_at_gap(records, self.seq)
+        emitted = self._apply_all(new_records) if new_records else []
 
+        # A missing record may be a fill or a kill, so the book must not go on without it.
+        if after_gap and self.failure is None:
+            remedy = "restore the journal with `quorum ops lake restore`"
+            reason = f"record {after_gap.seq:,} follows {self.seq:,}; {remedy}"
+            gap = StoppedError("journal", after_gap.id, self.seq + 1, reason)
+            emitted.append(self.stop(gap, after_gap.observed_at))
+        return emitted
+
+    def _apply_all(self, new_records: Sequence[Event]) -> list[Event]:
+        """Apply records that continue the journal without a gap, and return their events."""
         emitted: list[Event] = []
         try:
             for record in self.running.skip_quiet_ticks(new_records):
@@ -210,7 +216,8 @@ class BookRunner:
             emitted.append(self.stop(error, new_records[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
-            emitted.append(self.stop(StoppedError("desk", first.id, self.seq + 1, reason), new_records[-1].observed_at))
+            crash = StoppedError("desk", new_records[0].id, self.seq + 1, reason)
+            emitted.append(self.stop(crash, new_records[-1].observed_at))
 
         # Requests to a real venue are kept until they are answered, so that they can be sent again.
         desk = self.running.desk
@@ -475,3 +482,15 @@ class BookRunner:
         bar_ns = desk.book.features.bar_s * NS_PER_S
         last_bar_closes_at = (self.now // bar_ns + bars_needed) * bar_ns
         return min(last_bar_closes_at, LATEST_NS - 1)  # an event can carry no later time
+
+
+def _split_at_gap(records: Iterable[Event], last_seq: int) -> tuple[list[Event], Event | None]:
+    """Return the records that follow `last_seq` one by one, and the first record after a gap. Repeats are dropped."""
+    new_records: list[Event] = []
+    for record in records:
+        if record.seq == last_seq + 1:
+            new_records.append(record)
+            last_seq = record.seq
+        elif record.seq > last_seq:
+            return new_records, record
+    return new_records, None

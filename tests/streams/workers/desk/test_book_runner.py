@@ -107,6 +107,21 @@ def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
     assert (gapped.seq, gapped.feed(JOURNAL[10:])) == (10, [])
 
 
+@pytest.mark.parametrize("missing", [1, 10, 70])
+def test_stops_at_a_gap_inside_a_batch(missing: int) -> None:
+    runner = BookRunner(HISTORY.book.name, HISTORY.book)
+    *events, failed = runner.feed([*JOURNAL[:missing], *JOURNAL[missing + 1 :]])
+    assert isinstance(failed, ProcessingFailed)
+    assert f"record {missing + 2} follows {missing}" in failed.error
+    assert runner.seq == missing
+    assert events == BookRunner(HISTORY.book.name, HISTORY.book).feed(JOURNAL[:missing])
+
+
+def test_ignores_records_that_are_repeated_inside_a_batch() -> None:
+    runner = BookRunner(HISTORY.book.name, HISTORY.book)
+    assert emitted(runner, [*JOURNAL[:50], *JOURNAL[20:]]) == ALL
+
+
 def after(entries: int) -> BookRunner:
     host = BookRunner(HISTORY.book.name, HISTORY.book)
     host.feed(JOURNAL[:entries])

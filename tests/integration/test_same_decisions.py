@@ -210,10 +210,10 @@ def _same_moments(monkeypatch: pytest.MonkeyPatch) -> None:
     append = JournalNumbering.append
     end_moment = JournalNumbering.end_moment
 
-    def append_and_end(self: JournalNumbering, event: Event, book: str, now: int, entries: list[Event]) -> None:
-        append(self, event, book, now, entries)
+    def append_and_end(self: JournalNumbering, event: Event, book: str, now: int, records: list[Event], *more) -> None:
+        append(self, event, book, now, records, *more)
         if type(event) is not ClockTicked:
-            end_moment(self, book, entries)
+            end_moment(self, book, records)
 
     monkeypatch.setattr(JournalNumbering, "append", append_and_end)
     monkeypatch.setattr(JournalNumbering, "end_moment", lambda *_: None)

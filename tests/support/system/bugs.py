@@ -88,7 +88,7 @@ BUGS = {
         "saved, self.next_offset or 0",
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 0, "streams.workers.desk.book_runner", "record.seq > self.seq]", "record.seq >= self.seq]"
+        "desk", 0, "streams.workers.desk.book_runner", "record.seq == last_seq + 1", "0 <= record.seq - last_seq <= 1"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(

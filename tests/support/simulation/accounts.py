@@ -69,7 +69,7 @@ class Accounts:
         """The last prices of each pair, newest first."""
 
     def reprice(self, event: Event) -> None:
-        """Take a market event's price, unless it is a bar so late that trades have completed that bar or a later one.
+        """Take a market event's price, unless it is so late that trades have completed its bar or a later one.
 
         Trades make bars once the feed of bars has been silent for two bars and a minute.
         """
@@ -82,6 +82,8 @@ class Accounts:
             if forming and at <= complete:
                 return
             self._bar_ends[event.key] = at, 0
+        elif isinstance(event, TradeTicked) and at < forming - length:
+            return
         elif isinstance(event, TradeTicked) and at >= (forming or complete + 2 * length + NS_PER_MIN):
             self._bar_ends[event.key] = forming or complete, at - at % length + length
         self.price[event.key] = price_of(event) or ZERO

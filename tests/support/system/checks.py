@@ -242,7 +242,7 @@ class BookChecks:
             fill.id
             for split in splits
             for fill in fills
-            if isinstance(fill, OrderFilled) and fill.key == split.key
+            if isinstance(fill, OrderFilled) and fill.key == split.key and fill.order in orders  # not a liquidation
             if orders[fill.order].seq < split.seq and fill.observed_at >= split.observed_at
         }
         _holds("diverged", check_lives, list(orders.values()), fills, restated)

@@ -64,7 +64,7 @@ BUGS = {
     ),
     "trusts-wall-clock": Bug(
         "sequencer",
-        4,
+        16,
         "streams.workers.sequencer.sequencer",
         "accept(raw, now, latest_plausible)",
         "accept(raw, time.time_ns())",
@@ -82,13 +82,13 @@ BUGS = {
     "misses-gap": Bug("desk", 0, "streams.agents.decide_orders", "partition.has_gap_before(batch)", "False"),
     "snapshot-ahead-of-state": Bug(
         "desk",
-        44,
+        52,
         "streams.workers.desk.partition",
         "saved, self.resume_offsets.get(book, 0)",
         "saved, self.next_offset or 0",
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 0, "streams.workers.desk.book_runner", "record.seq == last_seq + 1", "0 <= record.seq - last_seq <= 1"
+        "desk", 13, "streams.workers.desk.book_runner", "record.seq == last_seq + 1", "record.seq <= last_seq + 1"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(
@@ -131,7 +131,7 @@ BUGS = {
     ),
     "places-before-logging": Bug(
         "venue",
-        181,
+        202,
         "streams.workers.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
@@ -147,7 +147,7 @@ BUGS = {
         "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.VenueFailure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
-        "venue", 3, "streams.workers.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+        "venue", 15, "streams.workers.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
     ),
     "ignores-plan": Bug(
         "archiver",

@@ -37,6 +37,7 @@ from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.pace import TICK_NS
 from quorum.streams.workers.desk.executor_watch import ExecutorWatch
+from quorum.streams.workers.desk.gaps import split_at_gap
 from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.desk.valuation import MAX_NAMED_INSTRUMENTS, value_of
 
@@ -193,7 +194,7 @@ class BookRunner:
         if self.failure is not None:
             return []
 
-        new_records, after_gap = _split_at_gap(records, self.seq)
+        new_records, after_gap = split_at_gap(records, self.seq)
         emitted = self._apply_all(new_records) if new_records else []
 
         # A missing record may be a fill or a kill, so the book must not go on without it.
@@ -482,15 +483,3 @@ class BookRunner:
         bar_ns = desk.book.features.bar_s * NS_PER_S
         last_bar_closes_at = (self.now // bar_ns + bars_needed) * bar_ns
         return min(last_bar_closes_at, LATEST_NS - 1)  # an event can carry no later time
-
-
-def _split_at_gap(records: Iterable[Event], last_seq: int) -> tuple[list[Event], Event | None]:
-    """Return the records that follow `last_seq` one by one, and the first record after a gap. Repeats are dropped."""
-    new_records: list[Event] = []
-    for record in records:
-        if record.seq == last_seq + 1:
-            new_records.append(record)
-            last_seq = record.seq
-        elif record.seq > last_seq:
-            return new_records, record
-    return new_records, None

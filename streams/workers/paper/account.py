@@ -52,6 +52,7 @@ from quorum.schemas.events.operations import AccountSaved, JournalProcessed, Sta
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.book_runner import BookRunner
+from quorum.streams.workers.desk.gaps import split_at_gap
 from quorum.streams.workers.desk.progress import build_progress_report, role_key
 from quorum.streams.workers.paper.rebuild import rebuild_exchange
 
@@ -226,16 +227,12 @@ class PaperBook:
     def _without_duplicates(self, records: Sequence[Event]) -> list[Event]:
         """Return the records that follow those which are processed or waiting. Raises KafkaError at a gap."""
         last_seq = self.seq + len(self._waiting_records)
-        new_records = []
-        for record in records:
-            if record.seq == last_seq + 1:
-                new_records.append(record)
-                last_seq += 1
-            elif record.seq > last_seq:
-                raise KafkaError(
-                    f"book {self.name}: entries are missing between {last_seq} and {record.seq}; "
-                    "run `quorum ops lake restore`"
-                )
+        new_records, after_gap = split_at_gap(records, last_seq)
+        if after_gap:
+            raise KafkaError(
+                f"book {self.name}: entries are missing between {last_seq + len(new_records)} and {after_gap.seq}; "
+                "run `quorum ops lake restore`"
+            )
         return new_records
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:

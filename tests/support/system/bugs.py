@@ -88,7 +88,7 @@ BUGS = {
         "saved, self.next_offset or 0",
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 13, "streams.workers.desk.book_runner", "record.seq == last_seq + 1", "record.seq <= last_seq + 1"
+        "desk", 13, "streams.workers.desk.gaps", "record.seq == last_seq + 1", "record.seq <= last_seq + 1"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(

@@ -7,8 +7,8 @@ import pytest
 from tests.support.architecture.tree import ROOT
 
 KINDS = frozenset(
-    """architecture browser crosscheck fuzz infra integration local manual simulation system training tutorials
-    upgrades""".split()
+    """architecture browser crosscheck fuzz infra integration laws local manual simulation system training
+    tutorials upgrades""".split()
 )
 """Folders whose tests need an environment of their own, or test no single package."""
 UNSHIPPED = frozenset({"benchmarks", "deploy"})

@@ -1,5 +1,8 @@
 """Errors that a user can fix. Each message is one sentence: what is wrong, where, and what to do.
 
+The sentence is for people alone. Code that must tell two errors apart reads their `code`, and code that needs a part of
+one, such as a setting or a path, reads its `facts`.
+
 QuorumError
 ├── RefusedError      an event or a row is invalid
 ├── BookError         a BOOK.yaml is invalid
@@ -21,15 +24,32 @@ QuorumError
 └── DivergedError     a rebuilt log differs from the recorded one
 """
 
-from typing import Literal
+import re
+from typing import Any, Literal
 
 from quorum.schemas.logins import without_logins
 
 
 class QuorumError(Exception):
-    """An error that the user can fix. The command line prints only its message."""
+    """An error that the user can fix. The command line prints only its message.
 
+    A program reads `code`, which names the case, and `facts`, which holds its details by name. The wording of the
+    message may change in any release.
+    """
+
+    code = "error"
     exit_code = 2
+
+    def __init_subclass__(cls) -> None:
+        """Name the default code after the class: that of `NotFoundError` is "not_found"."""
+        if "code" not in vars(cls):
+            cls.code = "_".join(re.findall("[A-Z][a-z0-9]*", cls.__name__.removesuffix("Error"))).lower()
+
+    def __init__(self, message: str = "", *, code: str = "", **facts: object) -> None:
+        """Create the error. A `code` names a case that the class alone does not tell apart."""
+        super().__init__(message)
+        self.code = code or self.code
+        self.facts: dict[str, Any] = facts
 
     def __str__(self) -> str:
         """Return the message without the login of any URL, because many messages quote what the user wrote."""
@@ -74,9 +94,9 @@ class StoreError(QuorumError):
 class FeedError(QuorumError):
     """A feeds.yaml is invalid, or a source fails temporarily. The message contains no secret."""
 
-    def __init__(self, message: str, retry_after_s: float = 0.0) -> None:
+    def __init__(self, message: str, retry_after_s: float = 0.0, *, code: str = "", **facts: object) -> None:
         """Create the error. `retry_after_s` is how long the source asks clients to wait."""
-        super().__init__(message)
+        super().__init__(message, code=code, **facts)
         self.retry_after_s = retry_after_s
 
 
@@ -85,7 +105,7 @@ class UnreachableError(FeedError):
 
     def __init__(self, message: str, feed: str, retry_after_s: float = 0.0) -> None:
         """Create the error. `feed` is the name of the feed that has asked."""
-        super().__init__(message, retry_after_s)
+        super().__init__(message, retry_after_s, feed=feed)
         self.feed = feed
 
 
@@ -178,7 +198,8 @@ class StoppedError(QuorumError):
         self.event = event
         self.seq = seq
         self.reason = reason
-        super().__init__(f"the book has stopped at journal record {seq}: agent {agent} failed on {event}: {reason}")
+        message = f"the book has stopped at journal record {seq}: agent {agent} failed on {event}: {reason}"
+        super().__init__(message, agent=agent, event=event, seq=seq)
 
 
 class ReplacedError(QuorumError):

@@ -25,7 +25,7 @@ class UntrustedError(BookError):
 
     def __init__(self, code: Code) -> None:
         """Name the file, the machine, and the way out."""
-        self.code = code
+        self.untrusted = code
         super().__init__(
             f"{code} was a function, which only its notebook can run; continue there, or replay it from a file"
             if is_function(code)

@@ -141,9 +141,9 @@ def _frictions(
         with counted_progress("replays") as on_progress, redirect_stdout(sys.stderr):  # a strategy may print
             return frictions_of(Finished.read(run), place_of(archive) if archive else None, named, on_progress), None
     except UntrustedError as error:
-        if is_function(error.code):
+        if is_function(error.untrusted):
             return None, "the strategy was a function in a notebook; call `run.frictions()` there"
-        return None, f"they would run {error.code}; name your copy of that version with --code FILE"
+        return None, f"they would run {error.untrusted}; name your copy of that version with --code FILE"
     except QuorumError as error:
         return None, "; ".join([str(error), *getattr(error, "__notes__", ())])
 

@@ -126,8 +126,8 @@ def _book(run: Finished, settings: list[str], without: list[str], added: list[st
         changed = changed_book(book, confirming(run, change), file)
         check_code(changed)
     except UntrustedError as error:
-        if error.code == book.strategy.rule:
-            advice = f"name your copy with --rule {error.code.file}, or run `{error.code.trust_command}`"
-            raise BookError(f"{error.code} is not trusted; {advice}") from None
+        if error.untrusted == book.strategy.rule:
+            advice = f"name your copy with --rule {error.untrusted.file}, or run `{error.untrusted.trust_command}`"
+            raise BookError(f"{error.untrusted} is not trusted; {advice}") from None
         raise
     return changed

@@ -42,7 +42,7 @@ class QuorumError(Exception):
 
     def __init_subclass__(cls) -> None:
         """Name the default code after the class: that of `NotFoundError` is "not_found"."""
-        if "code" not in vars(cls):
+        if "code" not in cls.__dict__:
             cls.code = "_".join(re.findall("[A-Z][a-z0-9]*", cls.__name__.removesuffix("Error"))).lower()
 
     def __init__(self, message: str = "", *, code: str = "", **facts: object) -> None:

@@ -26,10 +26,10 @@ from quorum.runtime.environment import JOB, is_job
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.logins import refuse_logins
-from quorum.schemas.book.migration import migrated, without_retired
 from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
+from quorum.schemas.migrations.books import migrated, without_retired
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
 from quorum.user_code.consent import admit, gets_keys

@@ -17,7 +17,6 @@ from quorum.morning.session import AskSession
 from quorum.replay.warm_up_events import WarmUpBuilder
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.book.migration import is_current
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.schemas.events.control import HistoryGiven, PastCall
@@ -26,6 +25,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.verdicts import ANALYSIS, VerdictGiven
 from quorum.schemas.fields import MAX_PAST_CALLS
+from quorum.schemas.migrations.books import is_current
 from quorum.schemas.topics import BOOKS, TOPIC_OF
 
 LOOK_BACK_NS = 45 * NS_PER_DAY

@@ -22,7 +22,6 @@ from quorum.schemas.book.holdings import Holdings
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
-from quorum.schemas.book.migration import is_current, migrated
 from quorum.schemas.book.replay import ReplaySettings
 from quorum.schemas.book.risk import ENTRY_S, RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
@@ -42,6 +41,7 @@ from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
+from quorum.schemas.migrations.books import is_current, migrated
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
 Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar", "earnings", "sector"]

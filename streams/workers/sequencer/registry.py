@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.costs import Fees
-from quorum.schemas.book.migration import is_current
 from quorum.schemas.book.parse import as_read_now
 from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
+from quorum.schemas.migrations.books import is_current
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import NextOffsets

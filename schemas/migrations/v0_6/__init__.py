@@ -1,0 +1,1 @@
+"""Migrations of what was stored up to release 0.6.0."""

@@ -37,6 +37,10 @@ if settings().derandomize:
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# Container images often set this. Each run, and each process that a test starts, would compile its imports again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _frozen_heap() -> Iterator[None]:

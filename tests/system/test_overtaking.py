@@ -14,6 +14,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BacklogFound, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.topics import CONTROL, PAPER_FILLS, PROGRESS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import partition_of
@@ -202,6 +203,34 @@ def test_a_slow_desk_holds_back_its_prices_but_no_kill_and_no_other_book(monkeyp
             cluster.kernel.sleep(0.01)
         assert sequencer.waits_for == [BOOK.name]
         cluster.await_all_ticks()
+
+    cluster.play(scene)
+
+
+@pytest.mark.parametrize(("posts_per_s", "quiet_s"), [(500, 1), (50, 25)], ids=["at once", "on a slow desk"])
+def test_a_kill_waits_for_seconds_of_work_behind_a_burst_of_posts(
+    monkeypatch: pytest.MonkeyPatch, posts_per_s: int, quiet_s: int
+) -> None:
+    cluster = Cluster(monkeypatch, record_s=0.000_01)
+    monkeypatch.setattr(cluster, "write_backlog", Mock())
+    for module in inputs, sharing:
+        monkeypatch.setattr(module, "MAX_RECORDS", 5_000)
+    monkeypatch.setattr(inputs, "MAX_BUFFERED_BYTES", 100_000_000)
+
+    def scene() -> None:
+        at = cluster.kernel.now
+        for number in range(4_000):
+            post = TweetPosted(id=f"p{number}", key="BTC", occurred_at=at, observed_at=at, author="a", text="up " * 900)
+            cluster.send("tweets", post)
+        cluster.start_sequencer()
+        while not cluster.journal:
+            cluster.kernel.sleep(0.01)
+        cluster.start_desk(posts_per_s)
+        cluster.kernel.sleep(quiet_s)
+
+        kill_s, kill_record = cluster.journaled(cluster.kill())
+        assert 100 < kill_record.seq < 4_000
+        assert kill_s + (kill_record.seq - cluster.desk_seq) / posts_per_s < 5
 
     cluster.play(scene)
 

@@ -12,7 +12,7 @@ In a busy market, a turn on which nobody acts waits for a later turn's commit, s
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, compress
 from logging import getLogger
 from operator import attrgetter
 from typing import cast
@@ -27,7 +27,7 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
-from quorum.streams.pace import MAX_URGENT_WAIT_S, TICK_NS
+from quorum.streams.pace import MAX_URGENT_WAIT_S, TICK_NS, count_at_once
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.database import PAGE_ROWS
@@ -407,20 +407,22 @@ class EmbeddedRunner(WorkerService):
         therefore never wait for the inbox.
         """
         uncommitted = self._uncommitted
-        inbox_records = self.inbox.oldest(PAGE_ROWS, uncommitted.inbox_count)
+        inbox_page = self.inbox.oldest(PAGE_ROWS, uncommitted.inbox_count)
+        inbox_records = inbox_page[: count_at_once(inbox_page)]
         uncommitted.inbox_count += len(inbox_records)
-        rows = self._inputs.read(min_query_interval_s)
+        rows = self._inputs.read(min_query_interval_s, count_at_once)
         stored_records = list(map(record_of, rows))
         if rows:
             uncommitted.inputs_read = rows[-1].position
 
         inputs = inbox_records + stored_records
-        if len(rows) == PAGE_ROWS:
+        if self._inputs.is_behind:
             inputs += map(record_of, self._read_overdue_urgent_rows())
         inputs.sort(key=attrgetter("timestamp_ms"))
 
         # A full page means that more may wait behind it. A newer command or fill overtakes that.
-        full_pages = [page for page in (inbox_records, stored_records) if len(page) == PAGE_ROWS]
+        is_inbox_behind = len(inbox_page) == PAGE_ROWS or len(inbox_records) < len(inbox_page)
+        full_pages = list(compress((inbox_records, stored_records), (is_inbox_behind, self._inputs.is_behind)))
         if full_pages:
             waiting_since_ms = min(page[-1].timestamp_ms for page in full_pages)
             for record in inputs:

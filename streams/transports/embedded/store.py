@@ -405,9 +405,13 @@ class Cursor:
         self.wake = threading.Event()
         self.last_read_monotonic_s = -inf
         """Monotonic time of the last read, in seconds; minus infinity if more rows are known to wait."""
+        self.is_behind = False
+        """Whether more rows may wait behind those of the last read."""
 
-    def read(self, min_interval_s: float = 0.0) -> list[StoredEvent]:
-        """Return the next rows, at most `PAGE_ROWS`.
+    def read(
+        self, min_interval_s: float = 0.0, count_to_take: Callable[[list[StoredEvent]], int] = len
+    ) -> list[StoredEvent]:
+        """Return the next rows: a page of at most `PAGE_ROWS`, or the first `count_to_take` of it.
 
         With `min_interval_s`, rows written by other processes are looked for only once in that many seconds.
         """
@@ -415,9 +419,11 @@ class Cursor:
         if now < self.last_read_monotonic_s + min_interval_s:
             return []
         self.last_read_monotonic_s = now
-        rows = self._store.page(self.after)
+        page = self._store.page(self.after)
+        rows = page[: count_to_take(page)]
         self.move_past(rows)
-        if len(rows) == PAGE_ROWS:  # more may be waiting, so the next call must not skip its query
+        self.is_behind = len(page) == PAGE_ROWS or len(rows) < len(page)
+        if self.is_behind:  # the next call must not skip its query
             self.last_read_monotonic_s = -inf
         return rows
 

@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import parse
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
-from quorum.streams.pace import MAX_URGENT_WAIT_S, URGENT_TOPICS
+from quorum.streams.pace import MAX_URGENT_WAIT_S, URGENT_TOPICS, count_at_once
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import Reader, no_records_message
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
@@ -251,7 +251,8 @@ class InputPartitions:
             self._fetch(wait_s)
 
         # Usually this poll returns everything, and there is nothing to overtake.
-        leaves_records = only_urgent or self._awaited_sources or self._was_fetch_full or len(self._buffer) > MAX_RECORDS
+        is_more_coming = self._awaited_sources or self._was_fetch_full
+        leaves_records = only_urgent or is_more_coming or self._count_at_once() < len(self._buffer)
         if leaves_records:
             self._fetch_urgent()
         else:
@@ -262,7 +263,7 @@ class InputPartitions:
         elif only_urgent:
             records = []
         else:
-            records = self._pop_oldest(min(self._ready_count(), MAX_RECORDS))
+            records = self._pop_oldest(min(self._ready_count(), self._count_at_once()))
         self._time_urgent_wait()
 
         # Once a partition has nothing buffered, its offset also passes what was skipped, such as transaction markers.
@@ -278,6 +279,13 @@ class InputPartitions:
             return len(self._buffer)
         complete_until = min(source.merge_time for source in self._awaited_sources)
         return bisect_right(self._buffer, complete_until, key=_merge_time_of)
+
+    def _count_at_once(self) -> int:
+        """Return how many buffered records one poll may return, so that a command never waits long behind them."""
+        has_only_prices = not any(source.buffered_bytes for source in self._sources.values() if not source.price_types)
+        if has_only_prices:
+            return min(len(self._buffer), MAX_RECORDS)
+        return count_at_once([item.record for item in self._buffer[:MAX_RECORDS]])
 
     def _pop_oldest(self, count: int) -> list[RawRecord]:
         """Remove the oldest `count` records from the buffer, and return them."""

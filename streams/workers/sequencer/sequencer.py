@@ -156,7 +156,7 @@ class Sequencer(WorkerService):
         """When the inputs were last known to have no older records."""
         self._pace = pace or Pace()
         self._routine_ticks = RoutineTicks()
-        self._desk_lead = DeskLead(kafka, partition, {})
+        self._desk_lead = DeskLead(kafka, partition)
         self._gather_until_s = 0.0
         """Until when inputs are collected for the next transaction, by the monotonic clock."""
         self._written_s = 0.0
@@ -323,7 +323,7 @@ class Sequencer(WorkerService):
 
         self._raise_if_journal_is_lost()
         self._report_crash()
-        self._desk_lead = DeskLead(self._kafka, self._partition, self._journal.seqs)
+        self._desk_lead = DeskLead(self._kafka, self._partition)
 
         # The books' time must not go back, even if this worker's clock is behind that of the previous writer.
         newest_record_at = max(self._journal.last_times.values(), default=0)
@@ -459,7 +459,7 @@ class Sequencer(WorkerService):
         # The sequencer that refuses invalid records for all also counts the prices that no book reads.
         inputs.counts_unread_outside = self._intake.instruments if self._writes_shared_dead_letters else None
 
-        # Prices that are in the journal can no longer be overtaken, so they stay out while the desk is far behind.
+        # Inputs that are in the journal can no longer be overtaken, so they stay out while the desk is far behind.
         self._desk_lead.refresh(self._journal.seqs)
         self.waits_for = self._desk_lead.slow_books
         if self.waits_for:
@@ -658,6 +658,7 @@ class Sequencer(WorkerService):
         if journaled and self._strategies:
             self._strategies.on_commit(JournalBatch(journaled, self._journal.end_offset))
 
+        self._desk_lead.on_commit(journaled, self._journal.seqs)
         self.journaled_count += len(journaled)
         self.refused_count += len(self._dead_letters)
         self._meter.wrote(self._journal.seqs, self._dead_letters)

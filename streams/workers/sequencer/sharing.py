@@ -19,6 +19,7 @@ from typing import Literal, NamedTuple
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
+from quorum.streams.pace import count_at_once
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.transports.raw_records import RawRecord
@@ -427,7 +428,7 @@ class Subscription:
         records: list[RawRecord] = []
         consumed_count = 0
         for batch in batches:
-            if len(records) >= MAX_RECORDS:
+            if len(records) >= MAX_RECORDS or count_at_once(records) < len(records):
                 self.is_behind = True
                 break
             selected = batch.select(instruments, self._is_relevant)

@@ -9,6 +9,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.events.control import BacklogFound, KillSwitchPulled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import CONTROL
 from quorum.streams.transports.embedded.database import PAGE_ROWS
 from tests.support.agents.builders import BTC
@@ -59,6 +60,26 @@ def test_a_kill_ends_flat_before_the_backlog_does(rig: Rig, tmp_path: Path, *, i
     rig.settle()
     assert len(rig.entries(TradeTicked)) == tick_count
     rig.audit(tmp_path / "run")
+
+
+@pytest.mark.parametrize("is_from_other_process", [True, False])
+def test_a_kill_does_not_wait_for_a_page_of_long_texts(rig: Rig, *, is_from_other_process: bool) -> None:
+    articles = [NewsPublished(**rig.stamp(), key="BTC", source="a", title="BTC", text="up " * 5_000) for _ in range(25)]
+    if is_from_other_process:
+        rig.log.store.append([("news", article) for article in articles], rig.now)
+    else:
+        for article in articles:
+            rig.send(article)
+    rig.now += NS_PER_MS
+    rig.command(KillSwitchPulled, reason="drill")
+    rig.now += NS_PER_S
+    rig.host.turn()
+    assert rig.entries(KillSwitchPulled)
+    assert 0 < len(rig.entries(NewsPublished)) < 20
+
+    rig.settle()
+    rig.settle()
+    assert [article.id for article in rig.entries(NewsPublished)] == [article.id for article in articles]
 
 
 def test_a_command_keeps_its_place_for_a_second(rig: Rig) -> None:

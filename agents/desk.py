@@ -27,12 +27,11 @@ from quorum.ledger.money import ZERO, exact
 from quorum.ledger.rates import Rates
 from quorum.market.bars import Candle
 from quorum.market.frame import Published
+from quorum.schemas.alerts.catalog import GivenFact, alert_fields
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import NUMERIC_LIMITS
-from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
 
 STORED_AS = {
@@ -330,16 +329,13 @@ class Desk:
         self.events.append(event)
         return event
 
-    def refuse(self, text: str, severity: str = "warning") -> None:
+    def refuse(self, code: str, /, **facts: GivenFact) -> None:
         """Emit an alert that the input being processed, such as a command, is refused."""
-        text = text[:MAX_NOTE_CHARS]
-        self.emit(AlertRaised, self.book.name, self.cause, severity=severity, text=text, refuses=self.cause)
+        self.emit(AlertRaised, self.book.name, self.cause, refuses=self.cause, **alert_fields(code, **facts))
 
-    def alert(self, severity: str, text: str, key: str = "", kind: NoticeKind | None = None) -> None:
-        """Emit an alert about an instrument, or about the book."""
-        key = key or self.book.name
-        text = text[:MAX_NOTE_CHARS]
-        self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
+    def alert(self, code: str, key: str = "", /, **facts: GivenFact) -> None:
+        """Emit an alert about the instrument `key`, or about the book. `schemas.alerts` has a row for each code."""
+        self.emit(AlertRaised, key or self.book.name, self.cause, **alert_fields(code, **facts))
 
     # Queries
 

@@ -51,8 +51,7 @@ def take_over_if_due(desk: Desk, instrument: InstrumentState) -> None:
         # The book would close the position at once, which its user may not want.
         level_name, level = passed
         orders.refuse_takeover(instrument)
-        text = f"{instrument.name} is not taken over, because the price has passed its {level_name} of {level:f}"
-        desk.alert("warning", f"{text}; close it yourself, or change that level in `holdings`", instrument.name)
+        desk.alert("holding_past_level", instrument.name, instrument=instrument.name, level=level_name, price=level)
         return
 
     quantity = abs(holding.quantity)
@@ -79,8 +78,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, order: Order) -> None:
         orders.renew_takeover(instrument)
     else:
         orders.refuse_takeover(instrument)
-        text = f"{instrument.name} is not taken over, so it has no stop; compare `holdings` with the account"
-        desk.alert("warning", text, instrument.name)
+        desk.alert("holding_not_taken_over", instrument.name, instrument=instrument.name)
 
 
 def on_settings(instrument: InstrumentState) -> None:

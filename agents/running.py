@@ -42,7 +42,6 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 
 AUTHOR = "settings"
 RETIRED = "the book has been retired; begin another under a new name"
-OVERTAKEN = "the edits of the file would undo a change that came before them; start again to apply them"
 
 
 class _Saved(msgspec.Struct, frozen=True):
@@ -150,8 +149,9 @@ class RunningBook:
             return (changed,)  # the edits change no setting, so the desk and its working orders stay
         elif not self._is_based_on_current_settings(request, old_desk.book):
             # Another change came first, and these settings would undo it.
-            old_desk.refuse(OVERTAKEN)
-            return *old_desk.events, self._refused(request, OVERTAKEN)
+            old_desk.refuse("settings_overtaken")
+            refusal = cast("AlertRaised", old_desk.events[-1])
+            return *old_desk.events, self._refused(request, refusal.text)
         else:
             desk = with_new_settings(old_desk, book)
         self.desk = desk

@@ -173,6 +173,9 @@ Text = Annotated[str, _text(Length(0, MAX_TEXT_CHARS, lines=True))]
 """Prose from a person, a model or a program."""
 SettingsText = Annotated[str, _text(Length(2, MAX_SETTINGS_CHARS, lines=True))]
 """A book's settings as complete JSON, so that a later change of a default does not affect a running book."""
+Fact = Note | int | float
+"""A value that an alert or a refusal names. A decimal is a string, and names are joined by commas."""
+
 FEW = Meta(max_length=MAX_ITEMS)
 """Limits the length of a list or map."""
 PAST_CALLS = Meta(max_length=MAX_PAST_CALLS, extra={"items": MAX_PAST_CALLS})

@@ -98,7 +98,8 @@ def _value(field: inspect.Type, parts: list[type]) -> Schema:
             parts += [] if part in parts else [part]
             return {"$ref": f"#/$defs/{part.__name__}"}
         case inspect.UnionType(types=types):
-            return {"anyOf" if kind.includes_none else "oneOf": [_value(each, parts) for each in types]}
+            may_overlap = kind.includes_none or any(type(each) is inspect.FloatType for each in types)
+            return {"anyOf" if may_overlap else "oneOf": [_value(each, parts) for each in types]}
         case inspect.VarTupleType(item_type=item):
             return given(type="array", items=_value(item, parts), maxItems=extra.get("items", MAX_ITEMS))
         case inspect.DictType(key_type=key, value_type=item):

@@ -264,11 +264,14 @@ def _part_test(*kinds: inspect.StructType) -> Test:
 
 
 def _union_test(kinds: tuple[Any, ...]) -> Test:
-    """Return the check for a value that is optional, one of several record types, or a word or a record."""
+    """Return the check for a value that is optional, one of several record types, a word or a record, or a fact."""
     present = [kind for kind in kinds if type(kind) is not inspect.NoneType]
     if len(present) > 1 and type(present[0]) is inspect.LiteralType:
         test_word, test_record = map(_test_of, present)
         return lambda value: (test_word if type(value) is str else test_record)(value)
+    if any(type(kind) is inspect.FloatType for kind in present[1:]):
+        by_type = dict(zip((str, int, float), map(_test_of, present), strict=True))
+        return lambda value: by_type.get(type(value), by_type[str])(value)
     if len(present) > 1:
         return _part_test(*present)
     test_present = _test_of(present[0])

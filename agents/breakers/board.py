@@ -16,10 +16,19 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.state.breakers import Breakers, RepeatedBreach, Restriction
 from quorum.agents.state.snapshot import NEVER
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.book.breakers import EFFECTS, measured
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.decisions import BreakerReset, BreakerResponse, BreakerTripped
 from quorum.schemas.fields import as_name
+
+_TRIP_ALERTS = {
+    "stop": "breaker_blocks_entries",
+    "close": "breaker_closes_positions",
+    "ask": "breaker_holds_entries",
+    "alert": "breaker_blocks_nothing",
+}
+"""The code of a trip's alert, by the breaker's response."""
 
 
 def is_open(desk: Desk, name: str, instrument: InstrumentState | None = None) -> bool:
@@ -113,8 +122,9 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
     if was_open:
         return
 
-    text = f"{event.key}: the {name} breaker tripped{measured(event)} and {EFFECTS[event.response]}"
-    desk.alert("critical" if event.response == "close" else "warning", text, event.key, "breaker")
+    code = _TRIP_ALERTS[event.response]
+    unit = BREAKERS[name].unit
+    desk.alert(code, event.key, key=event.key, breaker=name, value=round(event.value, 2), limit=event.limit, unit=unit)
 
     # With `ask`, a person must confirm each entry. Working entries are canceled, so that they are proposed again.
     if event.response == "ask":
@@ -123,12 +133,12 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
             reset_entry_sizes(listing)
 
 
-def halt(desk: Desk, key: str, problem: str) -> None:
+def halt(desk: Desk, key: str, problem: Problem) -> None:
     """Raise a critical alert about `problem`, and block all of the book's entries until an operator resumes it.
 
     `key` is the instrument or the book that the alert names. Stops and exits still work.
     """
-    desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key, "invariant")
+    desk.alert("halted", key, key=key, reason=problem)
     if "invariant" not in desk.breakers.restrictions:
         _open_breaker(desk, "invariant", None, NEVER)
 

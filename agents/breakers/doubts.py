@@ -9,6 +9,7 @@ from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.state.breakers import Breakers, PositionDoubt
 from quorum.ledger.order_states import SIGN
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import checksum_of
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
@@ -18,9 +19,9 @@ MAX_DOUBTS = 100
 """Any more are kept as one doubt about the whole book, so that a broken executor cannot fill the snapshot."""
 
 
-def halt_for_unbooked(desk: Desk, booking: Booking, problem: str) -> None:
+def halt_for_unbooked(desk: Desk, booking: Booking, problem: Problem) -> None:
     """Halt the book because a fill or a payment is kept out of its accounts, and doubt its position."""
-    board.halt(desk, booking.key, f"{booking.id} was not booked, because {problem}")
+    board.halt(desk, booking.key, Problem("not_booked", booking=booking.id, why_not=problem))
     if isinstance(booking, FundingPaid):  # it changes only the cash
         return
 

@@ -1,6 +1,6 @@
 """Detects accounts that do not balance, and impossible or worrying reports from the executor.
 
-A function whose name begins with `why_` returns a description of the problem, or an empty string if there is none.
+A function whose name begins with `why_` returns the problem, or None if there is none.
 """
 
 from quorum.agents.breakers import board
@@ -13,6 +13,7 @@ from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN
 from quorum.ledger.rates import Rates
 from quorum.market.frame import BAR
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import (
@@ -35,47 +36,47 @@ MAX_PRICE_RATIO = 2
 # Fills and accounts
 
 
-def why_unbookable(rates: Rates, accounts: Accounts, instrument: InstrumentState, booking: Booking) -> str:
-    """Return why a fill or a payment must be kept out of the accounts, or an empty string if it can be booked."""
+def why_unbookable(rates: Rates, accounts: Accounts, instrument: InstrumentState, booking: Booking) -> Problem | None:
+    """Return why a fill or a payment must be kept out of the accounts, or None if it can be booked."""
     if isinstance(booking, OrderFilled):
         # Someone else's trade may only reduce the book's position. A liquidation or a settlement (`forced_by`) comes
         # from the venue, and is not such a trade.
         is_outside_trade = booking.order.startswith(EXTERNAL) and not forced_by(booking.order)
         if is_outside_trade and booking.quantity > instrument.position_on(-SIGN[booking.side]):
-            return "the book owns only what it has traded itself"
+            return Problem("booking_exceeds_position")
 
         # The ids of old fills are forgotten. A fill as old as those could be a repeat, unless its order still works.
         is_working = booking.order in instrument.orders.working or booking.order in instrument.orders.protective
         may_be_repeat = booking.occurred_at <= accounts.fills.forgotten_at and not is_working
     elif isinstance(booking, FundingPaid) and booking.currency not in ("", rates.home, *rates.legs):
         # It is neither in the book's currency ("" or `home`), nor in one with pairs to convert it (`legs`).
-        return f"the book has no rate for {booking.currency}"
+        return Problem("booking_without_rate", currency=booking.currency)
     else:
         may_be_repeat = booking.occurred_at <= accounts.payments.forgotten_at
 
-    return "it is older than all that the book remembers, and may be a repeat" if may_be_repeat else ""
+    return Problem("booking_too_old") if may_be_repeat else None
 
 
-def why_unexpected(instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> str:
-    """Return why a fill is unexpected, or an empty string if it is normal. `order` is None if it is not the book's.
+def why_unexpected(instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> Problem | None:
+    """Return why a fill is unexpected, or None if it is normal. `order` is None if it is not the book's.
 
     An unexpected fill is still booked, because the money has moved.
     """
     if order is None:
         venue_action = forced_by(fill.order)  # such as a liquidation
         if venue_action:
-            return f"the venue closed the position by {venue_action}"
-        return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
+            return Problem("closed_by_venue", action=venue_action)
+        return Problem("reduced_by_other") if fill.order.startswith(EXTERNAL) else Problem("unknown_order_filled")
 
     if fill.quantity > order.open_quantity or SIGN[fill.side] != order.params.side:
-        return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
+        return Problem("fill_exceeds_order", side=fill.side, quantity=fill.quantity)
     if order.params.role != "entry" and fill.quantity > instrument.position_on(-order.params.side):
-        return "an order that may only reduce has opened a position"
-    return ""
+        return Problem("exit_opened_position")
+    return None
 
 
-def why_unbalanced(desk: Desk) -> str:
-    """Return a description of the problem if the accounts do not balance, and otherwise an empty string.
+def why_unbalanced(desk: Desk) -> Problem | None:
+    """Return the problem if the accounts do not balance, and otherwise None.
 
     In each currency, cash must equal the starting cash, plus net realized PnL, minus the cost of the open positions.
     """
@@ -99,7 +100,7 @@ def why_unbalanced(desk: Desk) -> str:
             currency = desk.rates.foreign.get(instrument.index, "")
             imbalances[currency] -= instrument.position.cost
 
-    return "cash and positions do not add up to the fills" if any(imbalances.values()) else ""
+    return Problem("accounts_unbalanced") if any(imbalances.values()) else None
 
 
 # Fills far from the market
@@ -141,7 +142,7 @@ def check_suspect_fills(desk: Desk, instrument: InstrumentState) -> None:
 
     wrong_prices = [fill.price for fill in unexplained if fill not in instrument.suspect_fills]
     if wrong_prices:
-        problem = f"an order filled at {wrong_prices[0]:g} while the price was {market.price:g}"
+        problem = Problem("fill_far_from_market", fill_price=wrong_prices[0], price=market.price)
         board.halt(desk, instrument.name, problem)
 
 
@@ -185,8 +186,7 @@ def has_lost_stop(orders: Orders, ended_order: Order) -> bool:
 
 def report_stray_answer(desk: Desk, answer: Event, order_id: str) -> None:
     """Raise an alert because the executor has reported on an order that is unknown or has already ended."""
-    text = f"{type(answer).__name__} for order {order_id}, which has ended or is unknown; reconcile the executor"
-    desk.alert("critical", text, answer.key, "invariant")
+    desk.alert("stray_answer", answer.key, answer=type(answer).__name__, order=order_id)
 
 
 def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Order, *, is_rejection: bool) -> None:
@@ -200,18 +200,19 @@ def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Or
 
     name = instrument.name
     if role == "exit" and backoff.count == MAX_REJECTIONS:
-        text = f"{name}: the venue has ended {MAX_REJECTIONS} exits in a row, and the position is still open"
         is_partial_exit = ended_order.open_quantity < abs(instrument.position.quantity)
-        desk.alert("warning" if is_partial_exit else "critical", text, name, "invariant")
+        code = "partial_exits_keep_failing" if is_partial_exit else "exits_keep_failing"
+        desk.alert(code, name, instrument=name, count=MAX_REJECTIONS)
 
     # Only a stop or a take-profit has a level. Its old order still protects the position, so one warning is enough.
     elif ended_order.level and is_rejection and backoff.count == 1:
-        text = f"{name}: the {role_name(role)} was not moved to {ended_order.level.price}; the old one stays for now"
-        desk.alert("warning", text, name)
+        desk.alert("level_not_moved", name, instrument=name, role=role_name(role), price=ended_order.level.price)
 
 
-def why_entry_missed(book: Book, instrument: InstrumentState, entry: Order, reason: str, *, has_expired: bool) -> str:
-    """Return an alert's text about an entry that has ended unfilled or partly filled; empty if no alert is needed.
+def why_entry_missed(
+    book: Book, instrument: InstrumentState, entry: Order, reason: str, *, has_expired: bool
+) -> Problem | None:
+    """Return why a person must know of an entry that has ended unfilled or partly filled, or None if none must.
 
     `reason` is the executor's reason for ending the order.
     """
@@ -221,26 +222,24 @@ def why_entry_missed(book: Book, instrument: InstrumentState, entry: Order, reas
 
     # A manual entry, and one that the account cannot take, are not tried again. So a person must know.
     if instrument.goal.is_manual and has_expired_unfilled:
-        return "the manual entry expired without a fill; request it again if you still want it"
+        return Problem("manual_entry_expired")
     if reason.startswith(DECLINED) and not entry.is_canceling:
-        return f"an entry of {unfilled:f} is dropped, because {reason.removeprefix(DECLINED)}"
+        return Problem("entry_declined", unfilled=unfilled, detail=reason.removeprefix(DECLINED))
 
     # Otherwise only a market order at a real venue is expected to fill in full.
     waits_for_price = entry.params.limit or entry.params.trigger or book.execution.entries_rest
     is_simulated = not book.accounts
     if entry.is_canceling or waits_for_price or is_simulated:
-        return ""
+        return None
     if has_expired_unfilled:
-        return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
+        return Problem("entry_expired")
 
     # A shortfall is reported if buying power has run out, or if more is missing than the position has.
-    if reason == NO_POWER:
-        cause = reason
-    elif entry.has_filled and instrument.position_on(entry.params.side) < unfilled:
-        cause = "the market may be too thin"
-    else:
-        return ""
-    return f"an entry ended at {ordered - unfilled:f} of {ordered:f}; {cause}"
+    is_mostly_missing = entry.has_filled and instrument.position_on(entry.params.side) < unfilled
+    if reason == NO_POWER or is_mostly_missing:
+        code = "entry_lacks_buying_power" if reason == NO_POWER else "entry_in_thin_market"
+        return Problem(code, filled=ordered - unfilled, ordered=ordered)
+    return None
 
 
 # The account at the venue
@@ -248,22 +247,20 @@ def why_entry_missed(book: Book, instrument: InstrumentState, entry: Order, reas
 
 def report_difference(desk: Desk, difference: DifferenceFound) -> None:
     """Alert on a mismatch that the executor has found between the book and the venue. Halt the book if it says so."""
+    key = difference.key
     if difference.halts:
-        board.halt(desk, difference.key, f"{difference.text}. {difference.advice.rstrip('.')}")
+        board.halt(
+            desk, key, Problem("venue_differs", difference=difference.text, advice=difference.advice.rstrip("."))
+        )
         return
 
     # A difference is critical only if the book has a position or an entry there, and it is not about a balance.
-    severity = "critical" if difference.about != "balance" and difference.key in desk.active_instruments else "warning"
-    desk.alert(severity, f"{difference.key}: {difference.text}. {difference.advice}", difference.key, "invariant")
+    code = "position_differs" if difference.about != "balance" and key in desk.active_instruments else "account_differs"
+    desk.alert(code, key, key=key, difference=difference.text, advice=difference.advice)
 
 
 def report_owners_trade(desk: Desk, instrument: InstrumentState, change: OtherHoldingChanged) -> None:
     """Warn when the account's owner trades against the book's position, since they may have meant to close it."""
     position = instrument.position.quantity
     if change.reason == "trade" and position * change.quantity < ZERO:
-        text = (
-            f"{change.key}: someone else has traded {change.quantity}. That counts as the owner's, and the book still"
-            f" holds {position}; if it was meant to close the position, run"
-            " `quorum control write-off BOOK INSTRUMENT --price PRICE`"
-        )
-        desk.alert("warning", text, change.key, "invariant")
+        desk.alert("owner_traded", change.key, instrument=change.key, quantity=change.quantity, position=position)

@@ -22,6 +22,7 @@ from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import NOT_RESTING, TRIGGERED_LOT_TOO_SMALL
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import checksum_of
@@ -89,7 +90,7 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
         case StrategyFailed():
             strategy.on_failure(desk, event)
         case StrategyWarned():
-            desk.alert("warning", event.text)
+            desk.alert("strategy_warned", warning=event.text)
         case HaltRequested():
             strategy.on_halt_request(desk, event)
         case BacklogFound():
@@ -164,7 +165,7 @@ def allows_booking(desk: Desk, booking: Booking) -> bool:
     problem = (
         faults.why_unbookable(desk.rates, desk.accounts, instrument, booking)
         if instrument
-        else "the book does not trade that"
+        else Problem("booking_of_unknown_instrument")
     )
     if problem:
         doubts.halt_for_unbooked(desk, booking, problem)
@@ -180,7 +181,7 @@ def on_repeat(desk: Desk, booking: Booking) -> None:
     """Halt the book if a fill or a payment that is ignored as a repeat differs from the first with its id."""
     first_checksum = desk.accounts.checksums.get(booking.id)
     if first_checksum is not None and first_checksum != checksum_of(booking):
-        doubts.halt_for_unbooked(desk, booking, "its id is that of another event taken before")
+        doubts.halt_for_unbooked(desk, booking, Problem("booking_id_taken"))
 
 
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
@@ -190,15 +191,14 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
         board.halt(desk, instrument.name, problem)
     elif desk.is_live and fill.occurred_at < instrument.market.actions.get("split", 0):
         # The position has already been converted to new shares, so this quantity is in the wrong unit.
-        board.halt(desk, instrument.name, "a fill in old shares was reported after its split; compare the position")
+        board.halt(desk, instrument.name, Problem("fill_in_old_shares"))
     elif order:
         faults.flag_suspect_price(instrument, fill, order)
         if desk.book.breakers.max_slippage_bps:
             markets.measure_slippage(desk, instrument, order, fill)
 
     if fill.order in instrument.orders.ended:
-        text = f"{instrument.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
-        desk.alert("critical", text, instrument.name, "invariant")
+        desk.alert("filled_after_end", instrument.name, instrument=instrument.name)
 
 
 def on_position(desk: Desk, instrument: InstrumentState, booking: Booking, position_before: Decimal) -> None:
@@ -211,7 +211,8 @@ def on_position(desk: Desk, instrument: InstrumentState, booking: Booking, posit
     # An adjustment, such as a fee in the traded coin, must not open or reverse a position.
     position = instrument.position.quantity
     if position and position * position_before <= ZERO:
-        board.halt(desk, instrument.name, f"an adjustment has turned a position of {position_before} into {position}")
+        problem = Problem("adjustment_opened_position", position_before=position_before, position=position)
+        board.halt(desk, instrument.name, problem)
 
 
 def on_round_trip(desk: Desk, pnl: Decimal) -> None:
@@ -236,20 +237,20 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
     cancel_reason = event.reason if isinstance(event, OrderCanceled) else ""
     if order.params.role == "entry":
         has_expired = isinstance(event, OrderExpired)
-        text = faults.why_entry_missed(desk.book, instrument, order, cancel_reason, has_expired=has_expired)
-        if text:
-            desk.alert("warning", f"{instrument.name}: {text}", instrument.name)
+        problem = faults.why_entry_missed(desk.book, instrument, order, cancel_reason, has_expired=has_expired)
+        if problem:
+            desk.alert("entry_unfilled", instrument.name, instrument=instrument.name, reason=problem)
 
     # The executor cancels a triggered stop whose lot is below the venue's minimum order. That is no lost stop, because
     # the desk then closes the whole position with one exit.
     if faults.has_lost_stop(instrument.orders, order) and cancel_reason != TRIGGERED_LOT_TOO_SMALL:
-        board.halt(desk, instrument.name, "the venue keeps no stop for the position")
+        board.halt(desk, instrument.name, Problem("stop_lost"))
 
 
 def on_split(desk: Desk, instrument: InstrumentState, split: CorporateActionTaken) -> None:
     """Halt the book if it learns of a split only after a price in new shares, since it may have acted on that price."""
     if instrument.market.priced_at > split.occurred_at:
-        board.halt(desk, instrument.name, "its split was reported after its first new price; compare the position")
+        board.halt(desk, instrument.name, Problem("split_reported_late"))
 
 
 def check_accounts(desk: Desk) -> None:

@@ -74,7 +74,7 @@ def record_answer(desk: Desk) -> None:
     if SILENT_BREAKER in desk.breakers.restrictions and overdue_at > desk.now:
         answers.overdue_at = overdue_at
         board.reset(desk, SILENT_BREAKER, None, "answered")
-        desk.alert("info", "the strategy answers again")
+        desk.alert("strategy_answers_again")
 
 
 def _is_fresh(desk: Desk, closed_at: int) -> bool:
@@ -106,8 +106,7 @@ def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:
 def on_silent_strategy(desk: Desk) -> None:
     """Alert that the strategy has timed out, and block entries until it answers. Exits that it requested continue."""
     desk.awaited_answers.overdue_at = NEVER
-    text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
-    desk.alert("critical", f"the strategy has not answered the last bar. {text}", kind="breaker")
+    desk.alert("strategy_silent")
     reason = "the strategy has not answered the last bar; check the log of its process"
     board.block_entries(desk, SILENT_BREAKER, reason)
 
@@ -115,19 +114,14 @@ def on_silent_strategy(desk: Desk) -> None:
 def on_failure(desk: Desk, failure: StrategyFailed) -> None:
     """Alert that the user's strategy has failed, and block entries until an operator resumes the book."""
     desk.awaited_answers.overdue_at = NEVER  # no answer will come
-    text = (
-        f"{failure.file}: {failure.error}. Open positions keep their stops, but the rule no longer closes them;"
-        " apply a corrected file and resume the book, or kill it"
-    )
-    desk.alert("critical", text, kind="rule")
+    desk.alert("strategy_failed", file=failure.file, error=failure.error)
     board.block_entries(desk, STRATEGY_FAILED_BREAKER)
 
 
 def on_halt_request(desk: Desk, request: HaltRequested) -> None:
     """Block entries because a breaker in the user's risk file asks for it or has failed. The longest halt applies."""
     if request.is_failure:
-        text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
-        desk.alert("critical", f"{request.reason}. {text}", kind="rule")
+        desk.alert("risk_file_failed", error=request.reason)
 
     until = request.until or NEVER
     if until > desk.now:
@@ -138,8 +132,7 @@ def on_backlog(desk: Desk, backlog: BacklogFound) -> None:
     """Stop acting on the strategy's targets until the backlog from an outage is processed. Working orders stay."""
     # A book that is already catching up does not alert again.
     if desk.breakers.catching_up_until <= desk.now < backlog.until and not backlog.is_planned:
-        backlog_s = (backlog.until - desk.now) / NS_PER_S
-        desk.alert("info", f"the book has a backlog of {backlog_s:,.0f} s, and opens nothing until it has caught up")
+        desk.alert("backlog", backlog_s=(backlog.until - desk.now) / NS_PER_S)
 
     until = max(desk.breakers.catching_up_until, backlog.until)
     desk.breakers.catching_up_until = until

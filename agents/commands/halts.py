@@ -22,13 +22,13 @@ from quorum.schemas.events.control import (
 def pause(desk: Desk, command: BookPaused) -> None:
     """Carry out an operator's pause: block new entries, and leave positions and their exits as they are."""
     board.impose(desk, "paused", "stop")
-    desk.alert("warning", f"paused by {command.operator}: {command.reason}")
+    desk.alert("paused", operator=command.operator, note=command.reason)
 
 
 def kill(desk: Desk, command: KillSwitchPulled) -> None:
     """Carry out the kill switch: have all positions closed, cancel the pending approvals, and keep the book flat."""
     board.impose(desk, "kill switch", "close")
-    desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
+    desk.alert("killed", operator=command.operator, note=command.reason)
     for instrument in desk.instrument_list:
         approvals.cancel_all(desk, instrument, "kill switch")
         orders.on_kill(instrument)
@@ -36,16 +36,15 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
 
 def resume(desk: Desk, command: BookResumed) -> None:
     """Carry out an operator's resume: end a pause, or else end a kill and reset the open breakers."""
-    text = f"resumed by {command.operator}: {command.reason}"
-
     # A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
     restrictions = desk.breakers.restrictions
     is_only_paused = "paused" in restrictions and "kill switch" not in restrictions
     open_breakers = board.open_breaker_names(desk.breakers, desk.instrument_list)
     if is_only_paused and open_breakers:
         board.lift(desk, "paused")
-        names = ", ".join(open_breakers)
-        desk.alert("warning", f"the pause has ended, but not the breaker {names}; resume again to reset it; {text}")
+        desk.alert(
+            "only_pause_ended", breakers=", ".join(open_breakers), operator=command.operator, note=command.reason
+        )
         return
 
     # An open breaker starts its measurement again, or it would trip at once. The others keep theirs.
@@ -63,7 +62,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     # too high by mistake would shut all others out, so it is forgotten.
     sources.forget_epoch(desk.target_watermarks)
 
-    desk.alert("info", text)
+    desk.alert("resumed", operator=command.operator, note=command.reason)
     agenda.mark_all_dirty(desk)
 
 
@@ -74,12 +73,11 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
         _check_order_pct(desk.book, command.changes, desk.now)
         desk.change_limits(all_changes)
     except msgspec.ValidationError as error:
-        desk.refuse(f"rules not changed: {error}")
+        desk.refuse("limits_refused", error=str(error))
         return
 
     new_values = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
-    reason = f" ({command.reason})" if command.reason else ""
-    desk.alert("info", f"limits changed by {command.operator}: {new_values}{reason}")
+    desk.alert("limits_changed", changes=new_values, operator=command.operator, note=command.reason)
 
     # Working entries are canceled, so that those still wanted are sized and checked again under the new limits.
     for instrument in desk.instrument_list:
@@ -92,7 +90,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
 def propose_limits(desk: Desk, command: RulesProposed) -> None:
     """Alert the operators to proposed risk limits, with the command that would apply them. Nothing changes yet."""
     if not desk.book.risk.manual_trades:
-        desk.refuse("the book accepts no proposals; set `risk.manual_trades: true`")
+        desk.refuse("proposals_off")
         return
 
     # A proposal that the book would refuse as a command is not passed on.
@@ -100,14 +98,15 @@ def propose_limits(desk: Desk, command: RulesProposed) -> None:
         _check_order_pct(desk.book, command.changes, desk.now)
         limits_with(desk.book.risk, desk.changed_limits | command.changes)
     except msgspec.ValidationError as error:
-        desk.refuse(f"nothing was proposed: {error}")
+        desk.refuse("proposal_refused", error=str(error))
         return
 
     # The proposer's reason is left out: a model may have written it, and the alert contains a command to run.
     arguments = " ".join(f"{name}={value:g}" for name, value in sorted(command.changes.items()))
     present_values = ", ".join(f"{name} {getattr(desk.limits, name)}" for name in sorted(command.changes))
-    command_line = f"quorum control limits {desk.book.name} {arguments} --reason WHY"
-    desk.alert("warning", f"{command.operator} proposes to change {present_values}; if you agree, run `{command_line}`")
+    desk.alert(
+        "limits_proposed", operator=command.operator, limits=present_values, changes=arguments, book=desk.book.name
+    )
 
 
 def _check_order_pct(book: Book, changes: dict[str, float], now: int) -> None:

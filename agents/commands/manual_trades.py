@@ -10,7 +10,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents import agenda, valuation
-from quorum.agents.commands.positions import unknown_instrument_message
+from quorum.agents.commands.positions import unknown_instrument
 from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
 from quorum.agents.goals.sizer import size_entries
@@ -19,7 +19,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.reconciliation import compare_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.policy.authority import TOO_OLD, is_out_of_date
+from quorum.agents.policy.authority import OUT_OF_DATE, is_out_of_date
 from quorum.agents.policy.rejections import Rejection
 from quorum.agents.policy.sizing import SIDE_OF
 from quorum.agents.policy.suggested_levels import MAX_DISTANCE_FRACTION
@@ -30,6 +30,7 @@ from quorum.agents.state.orders import OrderParams
 from quorum.agents.state.risk import PendingApproval
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.ledger.position import sign
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRequested, TradeWithdrawn
 
@@ -38,11 +39,10 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRe
 
 def on_request(desk: Desk, request: TradeRequested) -> None:
     """Start the manual trade that an operator has requested, or refuse it with an alert."""
-    instrument = desk.instruments.get(request.instrument)
-    reason = _why_forbidden(desk.book, request) or _why_invalid(desk, instrument, request)
-    if reason or instrument is None:
-        desk.refuse(f"nothing was traded for {request.operator}: {reason}")
+    if reason := _why_forbidden(desk.book, request) or _why_invalid(desk, request):
+        desk.refuse("trade_refused", operator=request.operator, reason=reason)
         return
+    instrument = desk.instruments[request.instrument]
 
     # While a future is being rolled into this contract, the position to close is still in the earlier one.
     earlier = desk.predecessors.get(instrument.name)
@@ -51,46 +51,52 @@ def on_request(desk: Desk, request: TradeRequested) -> None:
     _start_if_allowed(desk, instrument, request, confirmation=None)
 
 
-def _why_forbidden(book: Book, request: TradeRequested) -> str:
-    """Return why the book's settings do not allow a manual trade, or an empty string if they do."""
+def _why_forbidden(book: Book, request: TradeRequested) -> Problem | None:
+    """Return why the book's settings do not allow a manual trade, or None if they do."""
     if book.execution.route:
-        return "manual trades cannot be routed; to close a routed position, kill the book"
+        return Problem("manual_trade_routed")
 
     # An operator may always close a position, since the kill switch would let them do that anyway. A request that
     # asks for a person's confirmation is only a proposal, and has no such right.
     is_operators_close = request.target == "flat" and not request.needs_confirmation
     if not (is_operators_close or book.risk.manual_trades):
-        return "the book accepts no manual trades; set `risk.manual_trades: true`"
-    return ""
+        return Problem("manual_trades_off")
+    return None
 
 
-def _why_invalid(desk: Desk, instrument: InstrumentState | None, request: TradeRequested) -> str:
-    """Return why a manual trade is out of date or makes no sense, or an empty string if it may be tried."""
+def _why_invalid(desk: Desk, request: TradeRequested) -> Problem | None:
+    """Return why a manual trade is out of date or makes no sense, or None if it may be tried."""
+    instrument = desk.instruments.get(request.instrument)
     if instrument is None:
-        return unknown_instrument_message(desk.instruments, request.instrument)
+        return unknown_instrument(desk.instruments, request.instrument)
     if is_out_of_date(request):
-        return TOO_OLD
+        return OUT_OF_DATE
 
     # The operator may give the position that they saw, so that the request cannot hit another one.
     if request.seen_position:
-        change = position_change_message(instrument.name, request.seen_position, instrument.position.quantity)
+        change = why_position_changed(instrument.name, request.seen_position, instrument.position.quantity)
         if change:
             return change
     if instrument.market.price == 0.0:
-        return f"the book has no price of {request.instrument} yet; check its feed"
+        return Problem("no_price", instrument=request.instrument)
 
     if request.target != "flat":
         return _why_entry_invalid(desk, instrument, request)
     has_params = request.max_quantity or request.limit_price or request.stop_price or request.take_profit_price
-    return "`flat` closes the whole position at the market; leave out quantity and prices" if has_params else ""
+    return Problem("flat_with_prices") if has_params else None
 
 
-def position_change_message(instrument_name: str, expected: Decimal, position: Decimal) -> str:
-    """Return how a position differs from the one that an operator saw, or "" if it is the same one or a rest of it."""
+def why_position_changed(instrument_name: str, expected: Decimal, position: Decimal) -> Problem | None:
+    """Return how a position differs from the one that an operator saw, or None if it is that one or a rest of it."""
     is_same_side = position * expected > 0
     if is_same_side and abs(position) <= abs(expected):
-        return ""
-    return f"the position in {instrument_name} is now {position_in_words(position)}, not {position_in_words(expected)}"
+        return None
+    return Problem(
+        "position_changed",
+        instrument=instrument_name,
+        position=position_in_words(position),
+        expected=position_in_words(expected),
+    )
 
 
 def position_in_words(position: Decimal) -> str:
@@ -98,31 +104,31 @@ def position_in_words(position: Decimal) -> str:
     return f"{'long' if position > 0 else 'short'} {abs(position):f}" if position else "flat"
 
 
-def _why_entry_invalid(desk: Desk, instrument: InstrumentState, request: TradeRequested) -> str:
-    """Return why an operator may not open this position, or an empty string."""
+def _why_entry_invalid(desk: Desk, instrument: InstrumentState, request: TradeRequested) -> Problem | None:
+    """Return why an operator may not open this position, or None."""
     spec = instrument.spec
     if spec.kept_flat or is_delisted(instrument):
-        setting = "closing" if spec.closing else "traded: false"
-        status = f"set to `{setting}`" if spec.kept_flat else "delisted"
-        return f"{request.instrument} is {status}"
+        by_setting = "instrument_closing" if spec.closing else "instrument_not_traded"
+        return Problem(by_setting if spec.kept_flat else "instrument_delisted", instrument=request.instrument)
     if instrument.position_with_entries(SIDE_OF[request.target]) != 0:
-        return f"the book is already {request.target}, or has such an entry, and cannot add; request `flat` first"
+        return Problem("cannot_add", side=request.target)
 
     # No strategy will close a manual position, so it must have a stop.
     if not request.stop_price and not desk.book.sets_stop:
-        return "a manual position needs a stop; give a stop price, or set `exits.stop_pct`"
+        return Problem("stop_needed")
     bars_needed = desk.book.features.atr - instrument.market.bars
     if bars_needed > 0 and desk.uses_atr:
-        return f"the book's stop and take-profit depend on the ATR, which needs {bars_needed} more bars; try again then"
+        return Problem("atr_needs_bars", bars=bars_needed)
 
     # A price far from the market is more likely a typing error than a plan.
     price = instrument.market.price
     levels = {"limit": request.limit_price, "stop": request.stop_price, "take-profit": request.take_profit_price}
     for name, level in levels.items():
         if level and abs(level - price) > MAX_DISTANCE_FRACTION * price:
-            max_distance = f"{MAX_DISTANCE_FRACTION:.0%}"
-            return f"the {name} {level:g} is over {max_distance} away from the price {price:g}; give a nearer one"
-    return ""
+            return Problem(
+                "price_too_far", level=name, level_price=level, price=price, max_distance=MAX_DISTANCE_FRACTION
+            )
+    return None
 
 
 def _start_if_allowed(
@@ -181,8 +187,7 @@ def _review_exit(
     if not must_ask and (quantity != 0 or was_position_wanted):
         # The approval of an exit order answers the operator. If there will be none, an alert must do that.
         if not _needs_new_exit_order(desk, instrument):
-            text = f"{request.operator} keeps {instrument.name} flat until the strategy's next signal"
-            desk.alert("info", f"{text}; no order was needed")
+            desk.alert("kept_flat", operator=request.operator, instrument=instrument.name)
         return True
 
     # Either a person must confirm it, or there is nothing to close. Both are logged under a proposal.
@@ -271,9 +276,7 @@ def on_answer(desk: Desk, answer: TradeConfirmed | TradeDeclined) -> None:
                 _apply_answer(desk, instrument, confirmation, answer)
                 return
     if isinstance(answer, TradeConfirmed):
-        desk.refuse(
-            f"confirmation {answer.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
-        )
+        desk.refuse("confirmation_refused", confirmation=answer.confirmation)
 
 
 def _apply_answer(
@@ -329,8 +332,7 @@ def on_withdrawal(desk: Desk, withdrawal: TradeWithdrawn) -> None:
             agenda.mark_dirty(desk, instrument)
             return
 
-    reason = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
-    desk.refuse(f"request {withdrawal.request} was not withdrawn: {reason}")
+    desk.refuse("withdrawal_refused", request=withdrawal.request)
 
 
 def _reject_unsent(desk: Desk, instrument: InstrumentState, rejection: Rejection) -> None:

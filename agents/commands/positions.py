@@ -4,7 +4,8 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
-from quorum.agents.policy.authority import TOO_OLD, is_out_of_date
+from quorum.agents.policy.authority import MAX_DELAY_S, OUT_OF_DATE, is_out_of_date
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
 from quorum.schemas.events.execution import ReleaseRequested
@@ -32,25 +33,24 @@ def is_locked(book: Book, instrument: InstrumentState) -> bool:
 def unlock(desk: Desk, command: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
     instrument = desk.instruments.get(command.instrument)
-    primary = instrument.primary if instrument else None
-    reason = _why_not_unlockable(desk.book, desk.instruments, primary, command)
-    if reason or primary is None:
-        desk.refuse(f"nothing was unlocked for {command.operator}: {reason}")
+    if instrument is None:
+        reason = unknown_instrument(desk.instruments, command.instrument)
+        desk.refuse("unlock_refused", operator=command.operator, reason=reason)
         return
-    desk.alert("info", f"{command.operator} lets the strategy enter {command.instrument} again without a new signal")
+    primary = instrument.primary
+    if objection := _why_not_unlockable(desk.book, primary, command):
+        desk.refuse("unlock_refused", operator=command.operator, reason=objection)
+        return
+    desk.alert("unlocked", operator=command.operator, instrument=command.instrument)
     manual.unlock(desk, primary.routed_listing)
 
 
-def _why_not_unlockable(
-    book: Book, instruments: dict[str, InstrumentState], instrument: InstrumentState | None, command: UnlockRequested
-) -> str:
-    """Return why an operator cannot let the strategy re-enter an instrument, or an empty string if they can."""
-    if instrument is None:
-        return unknown_instrument_message(instruments, command.instrument)
+def _why_not_unlockable(book: Book, instrument: InstrumentState, command: UnlockRequested) -> Problem | None:
+    """Return why an operator cannot let the strategy re-enter an instrument, or None if they can."""
     if is_out_of_date(command):  # it could lift the lock of a later stop
-        return TOO_OLD
+        return OUT_OF_DATE
     if instrument.goal.is_manual:
-        return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
+        return Problem("manual_trade_open", instrument=instrument.name)
 
     # A reversal whose entry was rejected is locked out although the old position is still open.
     listing = instrument.routed_listing  # of a symbol's listings, the one that now gets its orders
@@ -58,13 +58,13 @@ def _why_not_unlockable(
     was_entry_rejected = signal_end.why == "refused"  # the stored word for a final rejection
     is_reversal_locked = was_entry_rejected and listing.position_on(-signal_end.side) != 0
     if is_reversal_locked or is_locked(book, instrument):
-        return ""
-    return f"no lock keeps the strategy out of {command.instrument}"
+        return None
+    return Problem("not_locked", instrument=command.instrument)
 
 
-def unknown_instrument_message(instruments: dict[str, InstrumentState], instrument_name: str) -> str:
-    """Return the error message for a command that names an instrument which the book does not trade."""
-    return f"the book does not trade {instrument_name}; it trades {', '.join(instruments)}"
+def unknown_instrument(instruments: dict[str, InstrumentState], instrument_name: str) -> Problem:
+    """Return the reason to refuse a command that names an instrument which the book does not trade."""
+    return Problem("unknown_instrument", instrument=instrument_name, instruments=", ".join(instruments))
 
 
 def write_off(desk: Desk, command: WriteOffRequested) -> None:
@@ -72,13 +72,13 @@ def write_off(desk: Desk, command: WriteOffRequested) -> None:
     name = command.instrument
     instrument = desk.instruments.get(name)
     if instrument is None:
-        desk.refuse(unknown_instrument_message(desk.instruments, name))
+        desk.refuse("write_off_refused", reason=unknown_instrument(desk.instruments, name))
     elif not desk.book.accounts:
         # A book without broker accounts has no executor to ask. Its simulated exchange fills a closing order only when
         # a price comes, so a price is all that a stuck position lacks.
-        desk.refuse(f"the book trades on paper; send one more price of {name} to close it there")
+        desk.refuse("write_off_refused", reason=Problem("write_off_on_paper", instrument=name))
     elif is_out_of_date(command):  # it could hit a position that was opened since
-        desk.refuse(f"nothing was written off: {TOO_OLD}")
+        desk.refuse("write_off_refused", reason=Problem("write_off_out_of_date", max_delay_s=MAX_DELAY_S))
     else:
         # Otherwise an entry would open the position again.
         progress.drop_entries(instrument)

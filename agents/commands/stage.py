@@ -48,7 +48,7 @@ def authorize(desk: Desk, command: Command) -> bool:
     A book that lists operators accepts only commands that one of them has signed, and each command only once.
     """
     if reason := desk.authority.why_refused(desk.book, command):
-        desk.refuse(f"{type(command).__name__} in the name of {command.operator} has no effect: {reason}", "critical")
+        desk.refuse("not_authorized", command=type(command).__name__, operator=command.operator, reason=reason)
         return False
     desk.authority.remember(command)
     return True

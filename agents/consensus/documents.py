@@ -17,6 +17,7 @@ from quorum.agents.state.consensus import DocumentSearch, voting_setup
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import MIN_FLAGGED_SCORE, score_injection
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
@@ -93,7 +94,7 @@ def record_passages(desk: Desk, retrieved: PassagesRetrieved) -> None:
     first_passages = retrieved.passages[: settings.passages]
     search.passages[instrument_name] = _usable_passages(desk, first_passages, asked_at=search.draft.observed_at)
     if retrieved.failure:
-        _alert_missing_passages(desk, retrieved.failure)
+        _alert_missing_passages(desk, Problem("search_failed", failure=retrieved.failure))
 
     was_last_awaited = awaited_instruments == [instrument_name]
     if was_last_awaited:
@@ -111,7 +112,7 @@ def _usable_passages(desk: Desk, passages: Sequence[Passage], *, asked_at: int) 
         if vetted:
             usable.append(vetted)
         else:
-            _alert_missing_passages(desk, f"{passage.cites} is not known yet, of an unlisted source, or an injection")
+            _alert_missing_passages(desk, Problem("passage_unusable", passage=passage.cites))
     return tuple(usable)
 
 
@@ -135,7 +136,7 @@ def ask_voters_if_search_timed_out(desk: Desk) -> None:
     searches = desk.voting.documents.searches
     timed_out = [question_id for question_id, search in searches.items() if search.timeout_at <= desk.now]
     for question_id in timed_out:
-        _alert_missing_passages(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
+        _alert_missing_passages(desk, Problem("search_too_slow"))
         _ask_with_passages(desk, question_id)
 
 
@@ -155,14 +156,14 @@ def _ask_with_passages(desk: Desk, question_id: str) -> None:
     # `contradiction` is the event's own validation, which reports a prompt with too many bytes.
     is_too_long = len(prompt) > MAX_PARTS or bool(draft.contradiction())
     if is_too_long:
-        _alert_missing_passages(desk, "it would be too long; lower documents.passages or text.max_texts")
+        _alert_missing_passages(desk, Problem("passages_too_long"))
         draft = search.draft
     ask(desk, draft)
 
 
-def _alert_missing_passages(desk: Desk, reason: str) -> None:
+def _alert_missing_passages(desk: Desk, reason: Problem) -> None:
     """Warn that a question lacks document passages, at most once an hour."""
     documents = desk.voting.documents
     if desk.now - documents.alerted_at >= ALERT_EVERY_NS:
         documents.alerted_at = desk.now
-        desk.alert("warning", f"a question lacks passages: {reason}")
+        desk.alert("passages_missing", reason=reason)

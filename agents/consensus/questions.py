@@ -335,7 +335,7 @@ def ask_on_request(desk: Desk, request: AnalysisRequested) -> None:
     instrument = desk.instruments.get(request.instrument)
     models = desk.book.analysts.models
     if not (models and instrument and _is_votable(instrument, desk.now)):
-        desk.refuse(f"no model is asked about {request.instrument}: it is not traded, or has no price")
+        desk.refuse("analysis_refused", instrument=request.instrument)
         return
 
     # A book that asks only on request has no other questions, so the vote on this one counts.

@@ -90,7 +90,7 @@ def _send_second_question(
     is_too_long = len(prompt) > MAX_PARTS or bool(draft.contradiction())
     is_in_backlog = desk.now < desk.breakers.catching_up_until  # of the records that piled up during an outage
     if is_too_long:
-        desk.alert("warning", "a question has no room for its second round, so its vote fails; lower text.max_texts")
+        desk.alert("second_round_too_long")
     elif not is_in_backlog and desk.now < deadline_at:
         # A brief adapts the shared prompt to one model's role and inputs.
         desk.publish(with_prompt_changes_per_model(desk.book, draft), SECOND_ROUND + first_question.id)

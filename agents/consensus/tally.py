@@ -470,7 +470,7 @@ def _alert_of_disagreement(desk: Desk, instrument_name: str, votes: Sequence[Vot
 
     desk.voting.tally.alerted_at[instrument_name] = desk.now
     summary = ", ".join(_describe_vote(vote) for vote in votes)
-    desk.alert("warning", f"{instrument_name}: the models disagree ({summary})", instrument_name)
+    desk.alert("models_disagree", instrument_name, instrument=instrument_name, votes=summary)
 
 
 def _emit_agreed_action(

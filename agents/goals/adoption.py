@@ -17,6 +17,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Goal, GoalSource, ReceivedTarget, SizedLeg, TradeReason
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.ledger.position import sign
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.events.targets import Leg, Levels, Target
 
 SIZE_TOLERANCE = 1e-9
@@ -62,7 +63,7 @@ def make_goal(
 
     # A live book alerts if the change of side ends an entry that never filled.
     if desk.is_live and side != instrument.goal.side and source != "operator":
-        missed.report_unreached(desk, instrument, "the signal has ended first")
+        missed.report_unreached(desk, instrument, Problem("signal_ended"))
 
     vote_id = received.cause if source == "vote" else received.vote_id
     reason = TradeReason(target.reason, received.received_at, vote_id)

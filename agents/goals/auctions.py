@@ -219,8 +219,7 @@ def warn_of_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRe
     # `place_from` is the earliest time at which the executor sends the order to the venue.
     open_after_auction = calendar.next_open(timing.at)
     if order.place_from == open_after_auction:
-        text = f"{instrument.name}: an {order.role} has missed the close, and trades at the next open"
-        desk.alert("warning", text, instrument.name)
+        desk.alert("close_missed", instrument.name, instrument=instrument.name, role=order.role)
 
 
 def when_to_place(desk: Desk, instrument: InstrumentState) -> tuple[int, Auction | None]:

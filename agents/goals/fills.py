@@ -265,8 +265,7 @@ def _open_trade(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot:
         atr = measured_atr(desk.book, instrument)
         trade.exit_state = ExitState(side=side, opened_at=trade.opened_at, first_price=side * fill.price, atr=atr)
         if not atr:
-            text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
-            desk.alert("info", f"{instrument.name}: {text}", instrument.name)
+            desk.alert("atr_not_measured", instrument.name, instrument=instrument.name)
 
     # A stop that comes from trailing, the settings or a vote is a bound that no later target may widen.
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):

@@ -8,7 +8,6 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals import following
 from quorum.agents.goals.votes import supporting_vote
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
 from quorum.agents.state.goals import Goal, PriceLevel, SizedLeg, Trade
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
@@ -369,6 +368,5 @@ def _warn_if_stop_awaits_fill(desk: Desk, instrument: InstrumentState, trade: Tr
         has_stop = leg.levels and (leg.levels.stop or leg.levels.stop_pct)
         if has_stop and leg.size and leg.side == trade.side:
             instrument.signal.has_warned_of_waiting_stop = True
-            advice = "to have one now, also return Want(side * fraction, stop=...)"
-            desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)
+            desk.alert("stop_awaits_fill", instrument.name, instrument=instrument.name)
             return

@@ -6,6 +6,7 @@ An entry that is still being retried does not count as missed.
 from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
 from quorum.agents.instrument import InstrumentState
+from quorum.schemas.alerts.catalog import Problem
 
 MISSED = "an entry was missed"
 
@@ -27,7 +28,7 @@ def would_open(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     return instrument.goal.source == "vote" or votes.allows_entry(desk, instrument, side)
 
 
-def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
+def report_unreached(desk: Desk, instrument: InstrumentState, why: Problem) -> None:
     """Alert about a missed trade if the goal's market entry is being dropped before any of it has filled."""
     goal = instrument.goal
     leg = goal.market_leg
@@ -40,13 +41,18 @@ def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
         report(desk, instrument, leg.side, why)
 
 
-def report(desk: Desk, instrument: InstrumentState, side: int, why: str) -> None:
+def report(desk: Desk, instrument: InstrumentState, side: int, why: Problem) -> None:
     """Alert that a wanted long or short position was never opened. `why` says what ended the attempt."""
     if not would_open(desk, instrument, side):
         return
 
-    text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}."
-    if instrument.deferral:
-        reasons = instrument.deferral.relog_bar_by_reason.keys()
-        text += f" It was held back by: {', '.join(reasons)}."
-    desk.alert("warning", f"{instrument.name}: {text} `quorum why {desk.book.name}` has the details", instrument.name)
+    held_back_by = instrument.deferral.relog_bar_by_reason.keys() if instrument.deferral else ()
+    desk.alert(
+        "entry_missed",
+        instrument.name,
+        instrument=instrument.name,
+        side="long" if side > 0 else "short",
+        reason=why,
+        held_back_by=", ".join(held_back_by),
+        book=desk.book.name,
+    )

@@ -18,6 +18,7 @@ from quorum.agents.state.goals import EndReason, Goal, SignalEnd, SizedLeg
 from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED
 
@@ -48,7 +49,7 @@ def close_and_lock_side(desk: Desk, instrument: InstrumentState, side: int, why:
 
     # Alert if the entry never filled, because the price had "passed" its stop or take-profit, or its time ran out.
     if is_goals_side and why in ("passed", "time limit"):
-        missed.report_unreached(desk, instrument, _END_REASON_TEXTS[why])
+        missed.report_unreached(desk, instrument, Problem("level_passed" if why == "passed" else "time_limit_reached"))
 
     # Neither the vote nor the target behind this side may open it again.
     if is_goals_side or any(leg.side == side for leg in goal.resting_entries):
@@ -215,7 +216,7 @@ def on_entry_end(desk: Desk, instrument: InstrumentState, entry: Order, reason: 
 
     # A live book alerts if the signal has ended before its market order could fill.
     if goal.side != params.side and not (entry.has_filled or params.limit or params.trigger):
-        missed.report(desk, instrument, params.side, "the signal has ended before the venue filled the order")
+        missed.report(desk, instrument, params.side, Problem("signal_ended_before_fill"))
 
     # The order belongs to the legs with its side and prices.
     for leg in (goal.market_leg, *goal.resting_entries):

@@ -23,6 +23,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact
 from quorum.ledger.position import sign
 from quorum.market.bars import LATE_BARS
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import RiskSettings
@@ -82,8 +83,7 @@ def _without_side_closed_meanwhile(
 
     remainder = without_side(target, signal_end.side)
     if remainder is not target:
-        text = f"{instrument.name}: a target was overtaken ({signal_end.why}), and does not open that position again"
-        desk.alert("info", text, instrument.name)
+        desk.alert("target_overtaken", instrument.name, instrument=instrument.name, ended_by=signal_end.why)
     return remainder
 
 
@@ -114,7 +114,7 @@ def _apply_late_target(desk: Desk, instrument: InstrumentState, received: Receiv
     desk.auction_targets.pop(instrument.primary.name, None)
     _apply_target(desk, instrument, received, equity)
     withdraw_entries(desk, instrument)
-    desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
+    desk.alert("target_late", instrument.name, instrument=instrument.name)
 
 
 def _late_leg(leg: Leg, trade: Trade | None) -> Leg:
@@ -412,6 +412,6 @@ def expire_weights(desk: Desk) -> None:
     """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
     desk.target_watermarks.weights_expire_at = NEVER
     for instrument in desk.instrument_list:
-        missed.report_unreached(desk, instrument, "the vote has expired first")
+        missed.report_unreached(desk, instrument, Problem("vote_expired"))
         withdraw_entries(desk, instrument)
     agenda.mark_all_dirty(desk)

@@ -57,7 +57,7 @@ def accepts(desk: Desk, event: TargetsStated) -> bool:
     """Return whether a strategy's targets are valid and up to date. If they are not, alert that they are ignored."""
     problem = validation.why_refused(desk, event)
     if problem and event.targets:
-        desk.refuse(f"the targets {event.id} were ignored: {problem}")
+        desk.refuse("targets_refused", targets=event.id, reason=problem)
     return not problem
 
 
@@ -159,8 +159,7 @@ def _adapt_open_trade(desk: Desk, instrument_name: str, trade: Trade, old_book: 
     # A position gets its levels and its exit state when it opens, so the user must know that these do not change.
     lacks_exit_state = desk.exits_in_use and not trade.exit_state
     if _level_settings(old_book) != _level_settings(desk.book) or lacks_exit_state:
-        text = "the new exits apply to the next position; the open one keeps its stop and take-profit"
-        desk.alert("warning", f"{instrument_name}: {text}", instrument_name)
+        desk.alert("exits_apply_later", instrument_name, instrument=instrument_name)
 
 
 def _adapt_vote(book: Book, instrument: InstrumentState, old_book: Book, now: int) -> None:

@@ -5,10 +5,9 @@ from quorum.agents.ingestion.indicators import scale_indicators
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionApplied, CorporateActionTaken
-
-NOT_APPLIED = "was not applied"
 
 
 def is_delisted(instrument: InstrumentState) -> bool:
@@ -44,21 +43,21 @@ def on_corporate_action(
 
     name = instrument.name
     if event.action == "rename":
-        desk.alert("warning", f"{name} now trades as {event.symbol}; a live book needs the new id in its file", name)
+        desk.alert("symbol_renamed", name, instrument=name, symbol=event.symbol)
         return None
 
     obstacle = _why_not_applicable(instrument, event)
     if obstacle:
-        message = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {obstacle}"
-        desk.alert("critical", message, name)
+        desk.alert(
+            "action_not_applied", name, instrument=name, action=event.action, per_share=event.per_share, reason=obstacle
+        )
         return None
 
     # A real broker pays for the shares owned when the dividend took effect, but the book credits its present position.
     has_real_broker = desk.is_live and bool(desk.book.accounts)
     has_traded_since = instrument.filled_at > event.occurred_at
     if event.action == "dividend" and has_real_broker and has_traded_since:
-        message = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
-        desk.alert("warning", f"{message}; if the broker pays another amount, correct the book's `cash`", name)
+        desk.alert("dividend_after_fill", name, instrument=name, per_share=event.per_share)
 
     applied = _emit_effects(desk, instrument, event)
     if applied.action != "delisting":
@@ -82,20 +81,20 @@ def _adjust_prices(market: MarketState, applied: CorporateActionApplied) -> None
         forming_bar.volume /= applied.factor
 
 
-def _why_not_applicable(instrument: InstrumentState, event: CorporateActionTaken) -> str:
-    """Return why a corporate action cannot be applied, or an empty string if it can."""
+def _why_not_applicable(instrument: InstrumentState, event: CorporateActionTaken) -> Problem | None:
+    """Return why a corporate action cannot be applied, or None if it can."""
     # After a fill at an adjusted price, the position mixes shares from before and after the action.
     is_price_adjusted = instrument.market.priced_at > event.occurred_at
     has_traded_since = instrument.filled_at > event.occurred_at
     if event.action in ("split", "dividend") and is_price_adjusted and has_traded_since:
-        return "the book has traded since it took effect"
+        return Problem("traded_since_action")
 
     # A dividend is subtracted from the price, which must stay positive. A price of 0 means that none has arrived yet.
     price = instrument.market.price
     would_erase_price = event.action == "dividend" and not is_price_adjusted and 0.0 < price <= event.per_share
     if price < 0.0 or would_erase_price:
-        return f"the last price is only {price:g}"
-    return ""
+        return Problem("price_too_low", price=price)
+    return None
 
 
 def _emit_effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:

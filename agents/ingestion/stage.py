@@ -85,7 +85,7 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
 
     if history.revises:
         if not is_valid_revision(market, history):
-            desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")
+            desk.refuse("revision_refused", instrument=instrument.name)
             return
         # The last bar is still the same one, so it keeps the time of its close, which recomputing resets.
         closed_at = market.closed_at

@@ -510,7 +510,7 @@ def review(desk: Desk, event: TextAccepted | TextRejected) -> list[NewsVetted]:
     text_id = event.text
     text = desk.texts.waiting.pop(text_id, None)
     if text is None:
-        desk.refuse(f"text {text_id} does not wait for a person: it was decided, came too late, or is unknown")
+        desk.refuse("text_review_refused", text=text_id)
         return []
 
     if isinstance(event, TextRejected):

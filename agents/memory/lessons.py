@@ -84,7 +84,7 @@ def review_on_request(desk: Desk) -> None:
     if desk.book.lessons.learn:
         _review_trades(desk)
     else:
-        desk.refuse("the book does not learn; set `lessons.learn: true`")
+        desk.refuse("lessons_off")
 
 
 def _review_trades(desk: Desk) -> None:
@@ -144,9 +144,8 @@ def _propose_lesson(desk: Desk, pattern: LosingPattern) -> None:
     if settings.trust:
         _put_in_force(desk, proposal.id)
 
-    status = "is in force" if settings.trust else "waits for approval"
-    text = f"a lesson against {name_of(pattern.conditions)} {status}; see `quorum control pending {desk.book.name}`"
-    desk.alert("info", text)
+    code = "lesson_in_force" if settings.trust else "lesson_proposed"
+    desk.alert(code, conditions=name_of(pattern.conditions), book=desk.book.name)
 
 
 # Operators
@@ -156,7 +155,7 @@ def approve(desk: Desk, approval: LessonApproved) -> None:
     """Put a proposed lesson in force, so that the kind of losing entry that it describes is blocked from now on."""
     lesson = desk.memory.lessons.open_lessons.get(approval.lesson)
     if lesson is None or lesson.status != "waiting" or lesson.proposal.expires_at <= desk.now:
-        desk.refuse(f"lesson {approval.lesson} is in force already, has ended, or is unknown")
+        desk.refuse("lesson_approval_refused", lesson=approval.lesson)
         return
     _put_in_force(desk, approval.lesson, approval.operator)
 
@@ -166,7 +165,7 @@ def dismiss(desk: Desk, command: LessonDismissed) -> None:
     state = desk.memory.lessons
     lesson = state.open_lessons.get(command.lesson)
     if lesson is None:
-        desk.refuse(f"lesson {command.lesson} has ended or is unknown")
+        desk.refuse("lesson_dismissal_refused", lesson=command.lesson)
         return
     state.dismissed.append(Dismissal(_expiry(desk.book.lessons, desk.now), lesson.proposal.conditions))
     _end_lesson(desk, command.lesson, "dismissed")

@@ -5,6 +5,7 @@ The log keeps each signature as proof of who gave the command.
 
 import msgspec
 
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Command, TradeConfirmed, TradeDeclined
@@ -14,7 +15,7 @@ MAX_AGE_NS = 60 * NS_PER_MIN
 """The maximum age of a signed command. Commands are remembered for as long, so that nobody can replay one."""
 MAX_DELAY_S = 60
 """The maximum time between a request that trades, by its sender's clock, and its journal record."""
-TOO_OLD = f"the request is over {MAX_DELAY_S} s off the book's time; check the sender's clock and send it again"
+OUT_OF_DATE = Problem("out_of_date", max_delay_s=MAX_DELAY_S)
 
 
 def is_out_of_date(command: Command) -> bool:
@@ -28,18 +29,18 @@ class Authority(msgspec.Struct, kw_only=True, dict=True):
     accepted_commands: dict[str, int] = msgspec.field(default_factory=dict, name="followed")
     """Maps the id of each signed command that could still be replayed to the time at which it was given."""
 
-    def why_refused(self, book: Book, command: Command) -> str:
-        """Return why a command is not authorized, or an empty string. Call `remember` for one that is accepted."""
+    def why_refused(self, book: Book, command: Command) -> Problem | None:
+        """Return why a command is not authorized, or None. Call `remember` for one that is accepted."""
         # A book that names no operators obeys anybody who can write to its topic.
         if not book.operators:
-            return ""
+            return None
         if reason := _why_signature_invalid(book, command):
             return reason
 
         # An older command may already be forgotten, so a replay of it would go unnoticed.
         if command.observed_at - command.occurred_at > MAX_AGE_NS:
-            return "it was given over an hour ago by the operator's clock"
-        return "it was followed before" if command.id in self.accepted_commands else ""
+            return Problem("signature_expired")
+        return Problem("command_repeated") if command.id in self.accepted_commands else None
 
     def remember(self, command: Command) -> None:
         """Remember a signed command so that it cannot be replayed, even if the book does not name operators yet."""
@@ -52,18 +53,18 @@ class Authority(msgspec.Struct, kw_only=True, dict=True):
             self.accepted_commands[command.id] = command.occurred_at
 
 
-def _why_signature_invalid(book: Book, command: Command) -> str:
-    """Return why a command lacks the signature of an operator who may give it to this book, or an empty string."""
+def _why_signature_invalid(book: Book, command: Command) -> Problem | None:
+    """Return why a command lacks the signature of an operator who may give it to this book, or None."""
     public_key = book.operators.get(command.operator)
     if public_key is None:
-        return f"the book's operators are {', '.join(sorted(book.operators))}"
+        return Problem("unknown_operator", operators=", ".join(sorted(book.operators)))
     if not command.signature:
-        return "it is not signed"
+        return Problem("not_signed")
 
     # A command that was signed for one book must not work on another.
     is_for_this_book = command.key == book.name
     if not (is_for_this_book and is_signed_by(command, public_key)):
-        return "the signature is not that of the operator's key for this command"
+        return Problem("wrong_signature")
     if public_key.lstrip().startswith(CONFIRM_ONLY) and not isinstance(command, TradeConfirmed | TradeDeclined):
-        return "the operator's key may only confirm and decline trades"
-    return ""
+        return Problem("key_only_confirms")
+    return None

@@ -202,8 +202,7 @@ def _expire_risk_file_checks(desk: Desk, instrument: InstrumentState) -> None:
             check.is_answered = True
             check.caps = (_NO_ANSWER_CAP,)
             check.bars_when_answered = instrument.market.bars
-            text = f"{instrument.name}: more risk is refused, because {_NO_ANSWER_CAP.reason}"
-            desk.alert("warning", text, instrument.name)
+            desk.alert("risk_file_silent", instrument.name, instrument=instrument.name)
 
 
 def record_check_answer(desk: Desk, instrument: InstrumentState, answer: EntryChecked) -> None:

@@ -19,10 +19,12 @@ from quorum.agents.state.rollout import RolloutState, Round, Trial, TrialQuestio
 from quorum.agents.state.track_record import (
     TrackRecord,
     TrialOutcome,
+    accuracy_facts,
     describe_accuracy,
     why_deteriorated,
     why_unreliable,
 )
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import SIDES
@@ -152,7 +154,7 @@ def _close_scoring_round(desk: Desk, candidate: str, trial: Trial, finished: Rou
         incumbent=finished.incumbent,
         stage=trial.stage,
         performance=performance,
-        objection=objection,
+        objection=str(objection or ""),
     )
     yield from _review_stage(desk, candidate, trial, performance, is_promotable=not objection)
 
@@ -175,7 +177,7 @@ def _review_stage(
 
     # The trial ends if even the upper end of the accuracy's confidence interval is too low.
     if performance.high < settings.min_accuracy:
-        reason = f"{describe_accuracy(performance)} is clearly below {settings.min_accuracy:.1%}"
+        reason = Problem("accuracy_too_low", min_accuracy=settings.min_accuracy, **accuracy_facts(performance))
         yield from _demote(desk, candidate, "stopped", reason)
         trial.open_rounds.clear()
         return
@@ -186,7 +188,7 @@ def _review_stage(
         yield change_stage(desk, candidate, NEXT_STAGE[trial.stage], f"{describe_accuracy(performance)} allows it")
     elif not trial.is_announced_promotable:
         trial.is_announced_promotable = True
-        desk.alert("info", f"{candidate} may be promoted; see `quorum models list --candidates {desk.book.name}`")
+        desk.alert("model_promotable", model=candidate, book=desk.book.name)
 
 
 def _question_result(question: TrialQuestion, candidate: str, incumbent: str) -> TrialOutcome:
@@ -199,8 +201,7 @@ def _question_result(question: TrialQuestion, candidate: str, incumbent: str) ->
     )
 
 
-def _demote(desk: Desk, candidate: str, stage: Stage, reason: str) -> Iterator[ModelStageChanged]:
+def _demote(desk: Desk, candidate: str, stage: Stage, reason: Problem) -> Iterator[ModelStageChanged]:
     """Move a model on trial to a lower stage, yield that change, and then alert the operators."""
-    yield change_stage(desk, candidate, stage, reason)
-    consequence = "is no longer asked" if stage == "stopped" else "has lost its vote"
-    desk.alert("warning", f"{candidate} {consequence}: {reason}")
+    yield change_stage(desk, candidate, stage, str(reason))
+    desk.alert("model_stopped" if stage == "stopped" else "model_lost_vote", model=candidate, reason=reason)

@@ -14,6 +14,7 @@ from quorum.agents.policy.ways_of_asking import version_of, way_of_asking
 from quorum.agents.state.rollout import RolloutState, Trial
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.track_record import why_not_promotable
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import (
     VOTING,
@@ -134,11 +135,11 @@ def _restart_outdated_comparisons(desk: Desk) -> None:
             trial.record.lead_drawdown = 0.0
 
 
-def promotion_objection(desk: Desk, candidate: str) -> str:
-    """Return why a model on trial cannot advance to its next rollout stage now, or an empty string if it can."""
+def promotion_objection(desk: Desk, candidate: str) -> Problem | None:
+    """Return why a model on trial cannot advance to its next rollout stage now, or None if it can."""
     trial = ensure_trials(desk)[candidate]
     if trial.stage not in NEXT_STAGE:
-        return "it has a full vote" if trial.stage == "full" else "it was stopped"
+        return Problem("has_full_vote" if trial.stage == "full" else "trial_stopped")
     return why_not_promotable(trial.record, round(trial.weighted_outcomes_in_rollout_stage), desk.book.rollout)
 
 
@@ -156,16 +157,17 @@ def on_event(desk: Desk, request: PromotionRequested | DemotionRequested) -> Ite
     """
     trial = ensure_trials(desk).get(request.model)
     is_promotion = type(request) is PromotionRequested
+    code = "promotion_refused" if is_promotion else "demotion_refused"
     if trial is None:
-        objection = "it is not among rollout.candidates"
-    elif is_promotion:
+        desk.refuse(code, model=request.model, reason=Problem("not_a_candidate"))
+        return
+
+    if is_promotion:
         objection = promotion_objection(desk, request.model)
     else:
-        objection = "" if trial.stage in VOTING else "it has no vote"
-
-    if trial is None or objection:
-        verb = "promoted" if is_promotion else "demoted"
-        desk.refuse(f"{request.model} cannot be {verb}: {objection}")
+        objection = None if trial.stage in VOTING else Problem("has_no_vote")
+    if objection:
+        desk.refuse(code, model=request.model, reason=objection)
         return
 
     stage: Stage = NEXT_STAGE[trial.stage] if is_promotion else "shadow"

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import field
 
 from quorum.agents.state.accuracy import sum_ints
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Performance
 from quorum.series.exact import log
@@ -145,10 +146,10 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         return min(1.0, hits / self.outcomes) if self.outcomes else 0.5
 
 
-def why_not_promotable(record: TrackRecord, outcomes_in_stage: int, settings: RolloutSettings) -> str:
-    """Return the first reason why a trial model's record does not justify promotion, or an empty string if it does."""
+def why_not_promotable(record: TrackRecord, outcomes_in_stage: int, settings: RolloutSettings) -> Problem | None:
+    """Return the first reason why a trial model's record does not justify promotion, or None if it does."""
     performance = record.performance()
-    accuracy_text = describe_accuracy(performance)
+    accuracy = accuracy_facts(performance)
     lowest_plausible_accuracy = performance.low
     baseline_accuracy = performance.one_sided  # of always giving the same answer
     worst_drawdown = max(record.score_drawdown, record.lead_drawdown)
@@ -158,60 +159,62 @@ def why_not_promotable(record: TrackRecord, outcomes_in_stage: int, settings: Ro
         # The evidence must suffice, and show skill.
         (
             outcomes_in_stage < settings.min_outcomes,
-            (
-                f"it has {outcomes_in_stage} of the {settings.min_outcomes} outcomes it needs in this stage,"
-                " against this incumbent"
-            ),
+            Problem("too_few_outcomes", outcomes=outcomes_in_stage, min_outcomes=settings.min_outcomes),
         ),
         (
             lowest_plausible_accuracy <= settings.min_accuracy,
-            f"{accuracy_text} is not clearly above {settings.min_accuracy:.1%}",
+            Problem("accuracy_unproven", min_accuracy=settings.min_accuracy, **accuracy),
         ),
         (
             lowest_plausible_accuracy <= baseline_accuracy,
-            f"{accuracy_text} is not clearly above a constant answer's {baseline_accuracy:.1%}",
+            Problem("accuracy_like_constant", baseline=baseline_accuracy, **accuracy),
         ),
         (
             record.lead_over_incumbent < 0.0,
-            f"it is {-record.lead_over_incumbent:.1f} outcomes behind the incumbent on the same questions",
+            Problem("behind_incumbent", outcomes=-record.lead_over_incumbent),
         ),
         # The model must not be more than halfway to a demotion, and must answer reliably.
         (
             2 * worst_drawdown > settings.max_drawdown,
-            f"it is {worst_drawdown:.1f} outcomes below its best, over half of rollout.max_drawdown",
+            Problem("below_its_best", outcomes=worst_drawdown),
         ),
         (
             100 * record.missed_rounds > MAX_MISSED_PCT * record.rounds,
-            f"it gave no answer in {record.missed_rounds} of {record.rounds} rounds",
+            Problem("missed_rounds", missed=record.missed_rounds, rounds=record.rounds),
         ),
-        (2 * record.miss_penalty > MAX_MISS_PENALTY, "it has missed too many of the recent rounds"),
-        (record.missed_in_a_row > 0, "it gave no answer in the last round"),
+        (2 * record.miss_penalty > MAX_MISS_PENALTY, Problem("missed_recent_rounds")),
+        (record.missed_in_a_row > 0, Problem("missed_last_round")),
     )
     for applies, objection in objections:
         if applies:
             return objection
-    return ""
+    return None
 
 
-def why_deteriorated(record: TrackRecord, max_drawdown: float) -> str:
-    """Return why a trial model should lose its vote for declining accuracy, or an empty string.
+def why_deteriorated(record: TrackRecord, max_drawdown: float) -> Problem | None:
+    """Return why a trial model should lose its vote for declining accuracy, or None.
 
     These are two CUSUM tests (Page): one against chance, and one against the model that it replaces.
     """
     if record.score_drawdown >= max_drawdown:
-        return f"since its best, it has been wrong {record.score_drawdown:.0f} more times than right"
+        return Problem("often_wrong", outcomes=record.score_drawdown)
     if record.lead_drawdown >= max_drawdown:
-        return f"since its best, it has lost {record.lead_drawdown:.0f} outcomes to the incumbent"
-    return ""
+        return Problem("lost_to_incumbent", outcomes=record.lead_drawdown)
+    return None
 
 
-def why_unreliable(record: TrackRecord) -> str:
-    """Return why a trial model should lose its vote for failing to answer, or an empty string."""
+def why_unreliable(record: TrackRecord) -> Problem | None:
+    """Return why a trial model should lose its vote for failing to answer, or None."""
     if record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
-        return f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
+        return Problem("silent_in_a_row", rounds=MAX_MISSED_IN_A_ROW)
     if record.miss_penalty >= MAX_MISS_PENALTY:
-        return "it gave no answer in too many of the recent rounds"
-    return ""
+        return Problem("often_silent")
+    return None
+
+
+def accuracy_facts(performance: Performance) -> dict[str, float]:
+    """Return a model's accuracy and its confidence interval, as facts of a `Problem`."""
+    return {"accuracy": performance.accuracy, "low": performance.low, "high": performance.high}
 
 
 def describe_accuracy(performance: Performance) -> str:

@@ -15,6 +15,7 @@ from quorum.runs.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog, digest_of, s
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
+from quorum.schemas.migrations.codes import is_stored_form
 from quorum.schemas.topics import TOPIC_OF
 
 BLOCK_EVENTS = 4096
@@ -180,8 +181,8 @@ class CheckedLog:
         topic = FILE_OF[type(event)]
         recorded = self._files[topic].readline()
         rebuilt = encode(event) + b"\n"
-        if recorded == rebuilt:
-            self._equal(topic, rebuilt, 1)
+        if recorded == rebuilt or is_stored_form(recorded, rebuilt):
+            self._equal(topic, recorded, 1)
             return
         if self._may_end_early and not recorded and not self._holds_more():
             raise LogEndedError

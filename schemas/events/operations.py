@@ -3,10 +3,13 @@
 from decimal import Decimal
 from typing import Annotated
 
+import msgspec
+
 from quorum.schemas.base import Event, Record, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import NoticeKind, Severity
-from quorum.schemas.fields import FEW, Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
+from quorum.schemas.fields import FEW, Amount, Blob, Count, Fact, Label, Name, Note, Text, TimeOrZero
+from quorum.schemas.migrations.codes import alert_code
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
@@ -15,13 +18,22 @@ class AlertRaised(Event, frozen=True, kw_only=True):
     severity: Severity
     """How urgent the alert is."""
     text: Text
-    """The message."""
+    """The message, for people. Its wording may change, so programs read `code` and `facts`."""
     refuses: Label = ""
-    """Id of the command or the `TargetsStated` that the book refused, if the alert reports a refusal. `text` says
-    why."""
+    """Id of the command or the `TargetsStated` that the book refused, if the alert reports a refusal."""
     kind: NoticeKind | None = None
     """Category by which the alert is routed to channels. An alert of the kind `breaker` only repeats a
     `BreakerTripped`."""
+    code: Label = ""
+    """What has happened, such as `halted` or `trade_refused`."""
+    facts: dict[Name, Fact] = msgspec.field(default_factory=dict)
+    """The values that `text` names. The fact `reason` is a code too, such as `no_price`."""
+
+    def __post_init__(self) -> None:
+        """Give a code to an alert that was stored without one. Every decoder comes through here."""
+        if not self.code:
+            code = alert_code(self.text, is_from_desk=bool(self.cause), is_refusal=bool(self.refuses))
+            msgspec.structs.force_setattr(self, "code", code)
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):

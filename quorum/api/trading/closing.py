@@ -6,7 +6,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.commands.manual_trades import position_change_message, position_in_words
+from quorum.agents.commands.manual_trades import position_in_words, why_position_changed
 from quorum.api.idempotent_commands import Receipt
 from quorum.api.served_books import ServedBooks
 from quorum.projection.timeline.timeline import Timeline
@@ -29,8 +29,8 @@ async def close_position(
     """
     until = time.monotonic() + wait_s
     timeline = await sources.open(book)
-    changed = position_change_message(instrument, meant, _held(timeline, instrument))
-    receipt = await send(objection=changed and f"{changed}; nothing was sent")
+    changed = why_position_changed(instrument, meant, _held(timeline, instrument))
+    receipt = await send(objection=f"{changed}; nothing was sent" if changed else "")
     if receipt.status != "done":  # so far, that only means that risk has approved the order
         return receipt
 

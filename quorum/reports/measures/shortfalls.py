@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, when_retried
+from quorum.agents.policy.rejections import NOT_SHORTABLE, VETOED, When, when_retried
 from quorum.agents.policy.sizing import SCALINGS
 from quorum.projection.wording.describe import setting_of
 from quorum.projection.wording.reasons import because
@@ -109,7 +109,7 @@ class Shortfalls:
             self._scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if STOP_WAITS in event.text:
+        if event.code == "stop_awaits_fill":
             self._stop_waits = self._stop_waits or event.text
 
     def on_trade_approved(self, event: TradeApproved) -> None:

@@ -7,7 +7,6 @@ from collections import defaultdict
 from decimal import Decimal
 from functools import partial
 
-from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.ledger.money import subtract
 from quorum.projection.handlers import handlers_of
 from quorum.projection.wording.reasons import because
@@ -86,7 +85,7 @@ class TradingWatch:
         self.holdings[event.key].expired_at.append(event.observed_at)
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if NOT_APPLIED in event.text and event.key in event.text:
+        if event.code == "action_not_applied":
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 
     def on_trade_approved(self, event: TradeApproved) -> None:

@@ -130,7 +130,7 @@ def live_candidates(desk: Desk) -> list[Status]:
             incumbent=incumbent_of(desk, model),
             stage=trial.stage,
             performance=trial.record.performance(),
-            objection=promotion_objection(desk, model),
+            objection=str(promotion_objection(desk, model) or ""),
             successor=successor_of(desk.book, model, full),
         )
         for model, trial in trials.items()

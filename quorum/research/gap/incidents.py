@@ -7,7 +7,6 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.goals.missed import MISSED
 from quorum.market.frame import BAR, Frame
 from quorum.research.gap.session import LiveSession
 from quorum.schemas.base import NS_PER_MIN
@@ -93,5 +92,5 @@ def _of_orders(session: LiveSession) -> Iterator[Incident]:
         ):
             yield Incident("refused order", entry.observed_at, entry.observed_at, entry.key, entry.reason)
     for alert in session.derived(AlertRaised):
-        if MISSED in alert.text:
+        if alert.code == "entry_missed":
             yield Incident("missed entry", alert.observed_at, alert.observed_at, detail=alert.text)

@@ -22,28 +22,28 @@ both_sides = pytest.mark.parametrize("side", [1, -1])
 @pytest.mark.parametrize(
     ("legs", "problem"),
     [
-        ([leg(0.5, reduces=True)], "an exit without"),
-        ([leg(0.5, 110, 105, reduces=True)], "an exit without"),
-        ([leg(0, trigger=90)], "an exit without"),
-        ([leg(1, at="open"), leg(0, 110)], "an auction trades at the market"),
-        ([leg(1, at="open"), leg(2, trigger=110)], "an auction trades at the market"),
-        ([leg(1, at="open"), leg(0, at="open")], "two positions for one time"),
-        ([leg(1), leg(0.5)], "two positions to hold now"),
-        ([leg(0), leg(0, 110)], "FLAT both"),
-        ([leg(0.5, 90), leg(-0.5, 110)], "both sides"),
-        ([leg(0.5), leg(-0.5, trigger=90)], "both sides"),
-        ([leg(1, 90), leg(1, 80)], "one position twice"),
-        ([leg(1), leg(0, 110), leg(0, 120)], "one position twice"),
-        ([leg(1, stop=90, stop_pct=5)], "both as a price and in percent"),
-        ([leg(1, take_profit=110, take_profit_pct=5)], "both as a price and in percent"),
-        ([leg(1, stop_pct=100)], "stop_pct of 100"),
-        ([leg(1, trail_pct=1e-20)], "trail_pct of"),
-        ([leg(-0.5, take_profit_pct=100)], "take_profit_pct of 100"),
-        ([leg(1, take_profit_pct=10_001)], "take_profit_pct of 10001"),
+        ([leg(0.5, reduces=True)], "exit_with_wrong_prices"),
+        ([leg(0.5, 110, 105, reduces=True)], "exit_with_wrong_prices"),
+        ([leg(0, trigger=90)], "exit_with_wrong_prices"),
+        ([leg(1, at="open"), leg(0, 110)], "auction_beside_price"),
+        ([leg(1, at="open"), leg(2, trigger=110)], "auction_beside_price"),
+        ([leg(1, at="open"), leg(0, at="open")], "two_legs_for_one_time"),
+        ([leg(1), leg(0.5)], "two_market_legs"),
+        ([leg(0), leg(0, 110)], "flat_twice"),
+        ([leg(0.5, 90), leg(-0.5, 110)], "legs_on_both_sides"),
+        ([leg(0.5), leg(-0.5, trigger=90)], "legs_on_both_sides"),
+        ([leg(1, 90), leg(1, 80)], "position_twice"),
+        ([leg(1), leg(0, 110), leg(0, 120)], "position_twice"),
+        ([leg(1, stop=90, stop_pct=5)], "level_twice"),
+        ([leg(1, take_profit=110, take_profit_pct=5)], "level_twice"),
+        ([leg(1, stop_pct=100)], "level_out_of_range"),
+        ([leg(1, trail_pct=1e-20)], "level_out_of_range"),
+        ([leg(-0.5, take_profit_pct=100)], "level_out_of_range"),
+        ([leg(1, take_profit_pct=10_001)], "level_out_of_range"),
     ],
 )
 def test_a_contradiction_between_legs_is_named(legs: list[Leg], problem: str) -> None:
-    assert problem in why_legs_invalid(tuple(legs))
+    assert why_legs_invalid(tuple(legs)).code == problem
 
 
 @pytest.mark.parametrize(

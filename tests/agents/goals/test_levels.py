@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.answers import vote
 from tests.support.agents.builders import BTC
@@ -114,7 +113,7 @@ def test_one_alert_says_that_the_only_stop_waits_for_a_fill(side: int, legs: tup
     book = Mirrored(side)
     book.hold(*legs)
     book.want(*legs)
-    assert len(book.alerts(STOP_WAITS)) == alerts
+    assert len(book.alerts("stop_awaits_fill")) == alerts
 
 
 @pytest.mark.parametrize(("percent", "stop"), [(5, 95), (15, 90), (0, 90)])

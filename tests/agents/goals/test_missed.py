@@ -2,7 +2,6 @@
 
 import pytest
 
-from quorum.agents.goals.missed import MISSED
 from quorum.schemas.events.execution import PASSED
 from quorum.schemas.events.targets import Leg
 from tests.support.agents.builders import at, pause
@@ -23,7 +22,7 @@ def test_only_an_unfilled_market_entry_of_a_live_book_counts_as_missed(
     book.want(entry)
     book.want(leg(0))
     direction = "go long" if side > 0 else "go short"
-    assert [direction in text for text in book.alerts(MISSED)] == [True] * alerts
+    assert [facts["side"] in direction for facts in book.alerts("entry_missed")] == [True] * alerts
 
 
 def test_an_entry_that_has_filled_in_part_was_not_missed(side: int) -> None:
@@ -31,7 +30,7 @@ def test_an_entry_that_has_filled_in_part_was_not_missed(side: int) -> None:
     book.want(leg(1, stop=90))
     book.fill("entry", 100, "4")
     book.fill("stop", 90, "4")
-    assert not book.alerts(MISSED)
+    assert not book.alerts("entry_missed")
 
 
 @pytest.mark.parametrize(("reason", "alerts"), [(PASSED, 1), ("", 0)])
@@ -39,7 +38,7 @@ def test_an_entry_is_missed_once_it_is_no_longer_retried(side: int, reason: str,
     book = Mirrored(side, is_live=True)
     book.want(leg(1, stop=90))
     book.cancel(reason)
-    assert len(book.alerts(MISSED)) == alerts
+    assert len(book.alerts("entry_missed")) == alerts
 
 
 @pytest.mark.parametrize(("is_paused", "alerts"), [(False, 1), (True, 0)])
@@ -51,4 +50,4 @@ def test_an_entry_that_a_limit_held_back_until_its_time_was_up_is_missed_unless_
         book.play(pause(4))
     book.want(leg(1), until=at(5))
     book.close(100)
-    assert ["held back by" in text for text in book.alerts(MISSED)] == [True] * alerts
+    assert [bool(facts["held_back_by"]) for facts in book.alerts("entry_missed")] == [True] * alerts

@@ -37,4 +37,4 @@ def test_without_an_atr_a_stop_moves_by_a_thousandth_of_the_price_and_exits_in_a
     book.hold(leg(1, stop=90))
     book.close(close)
     assert book.orders() == {f"stop at {stop}"}
-    assert len(book.alerts("ATR is not measured")) == 1
+    assert len(book.alerts("atr_not_measured")) == 1

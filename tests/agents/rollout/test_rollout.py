@@ -251,7 +251,7 @@ def test_a_constant_answer_is_chosen_for_each_instrument() -> None:
             ],
             1,
         )
-    assert "a constant answer's 100.0%" in why_not_promotable(record, 100, book_of().rollout)
+    assert why_not_promotable(record, 100, book_of().rollout).code == "accuracy_like_constant"
 
 
 @pytest.mark.slow

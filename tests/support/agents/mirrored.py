@@ -114,9 +114,9 @@ class Mirrored(Scene):
         """Return the open quantity of all orders of a role."""
         return sum((x.open_quantity for x in self._open() if x.params.role == role), Decimal(0))
 
-    def alerts(self, words: str) -> list[str]:
-        """Return the alerts so far that contain these words."""
-        return [alert.text for alert in all_of(AlertRaised, self.emitted) if words in alert.text]
+    def alerts(self, code: str) -> list[dict[str, Any]]:
+        """Return the facts of the alerts so far that have this code."""
+        return [alert.facts for alert in all_of(AlertRaised, self.emitted) if alert.code == code]
 
     def _open(self) -> list[Order]:
         return [

@@ -27,6 +27,7 @@ from quorum.connectors.alerts.telegram_bot import API_ENV, TelegramBot
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.display.formats import moment, parse_iso
 from quorum.runtime.environment import keys_restored, withhold_keys
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.accounting import PositionChanged
@@ -238,9 +239,9 @@ def test_on_a_full_disk_the_bot_shows_the_status_and_says_that_it_cannot_act(pho
 
 
 def test_a_refusal_is_passed_on(api: BotApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.commands.manual_trades._why_forbidden", lambda *_: "not today")
+    monkeypatch.setattr("quorum.agents.commands.manual_trades._why_forbidden", lambda *_: Problem("manual_trades_off"))
     with phone_of(api) as phone:
-        assert phone.say("/close btc").endswith("not today.")
+        assert phone.say("/close btc").endswith(f"{Problem('manual_trades_off')}.")
         assert phone.say("/pause other").startswith("no book 'other' is running")
         phone.registry.books += (replace(phone.registry.books[0], name="other"),)
         assert phone.say("/pause").startswith("Nothing was done. Name a book")

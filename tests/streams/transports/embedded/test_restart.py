@@ -8,7 +8,6 @@ from unittest.mock import Mock, patch
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import OVERTAKEN
 from quorum.cli.live.embedded import _settings, _start
 from quorum.cli.live.live import _apply
 from quorum.cli.live.spending import UNCHANGED
@@ -108,7 +107,7 @@ def test_a_file_that_was_already_applied_is_noted_and_cancels_nothing(rig: Rig) 
 def test_edits_never_undo_a_change_that_waits(rig: Rig, tmp_path: Path) -> None:
     rig.command(BookChangeRequested, settings=settings_of(TIGHT))
     assert live(rig, EDITED) == TIGHT
-    assert OVERTAKEN in [each.text for each in rig.events(AlertRaised)]
+    assert "settings_overtaken" in [each.code for each in rig.events(AlertRaised)]
     rig.restart()
     assert live(rig, EDITED) == replace(EDITED, risk=TIGHT.risk)
     rig.audit(tmp_path / "run")

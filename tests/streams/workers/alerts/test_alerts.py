@@ -22,6 +22,7 @@ from quorum.connectors.alerts.message import REPEAT, AlertMessage
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.models.budget import CapAlert
+from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
@@ -294,7 +295,7 @@ def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quote
     for halts in False, True:
         difference = replace(full(DifferenceFound), text=text, advice=text, halts=halts)
         assert kinds_of(*emitted(deliver_to_stages, difference)) == ["invariant"]
-    assert kinds_of(*emitted(board.halt, BOOK.name, text)) == ["invariant"]
+    assert kinds_of(*emitted(board.halt, BOOK.name, Problem("closed_by_venue", action=text))) == ["invariant"]
     assert kinds_of(*emitted(deliver_to_stages, replace(full(OrderFilled), key=text))) == ["invariant"]
     assert kinds_of(*emitted(pay_too_late)) == ["invariant"]
     assert kinds_of(*emitted(deliver_to_stages, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
@@ -318,8 +319,8 @@ def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
 def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
     for command in BookPaused, BookResumed, KillSwitchPulled:
         assert kinds_of(*emitted(COMMANDS[command], replace(full(command), reason=text))) == ["other"]
-    assert kinds_of(*emitted(Desk.refuse, text)) == ["other"]
-    assert kinds_of(*emitted(Desk.alert, "warning", text)) == ["other"]
+    assert kinds_of(*emitted(lambda desk: desk.refuse("limits_refused", error=text))) == ["other"]
+    assert kinds_of(*emitted(lambda desk: desk.alert("strategy_warned", warning=text))) == ["other"]
     for position, kind in (("fills/0/1", "invariant"), ("control/0/1", "other")):
         letter = replace(full(RecordRefused), position=position, reason=f"BookChangeRequested.settings: {text}")
         raised = alert_about(letter, BOOK.name)

@@ -1,0 +1,91 @@
+"""Finds the code of an alert that was stored with a sentence alone. These sentences are frozen with their releases."""
+
+import re
+
+UNKNOWN = "unknown"
+"""The code of a sentence that no pattern matches, such as a strategy's own warning."""
+
+_TRIPPED = r"\S+: the \w+ breaker tripped.* and "
+_DESK_CODES = {
+    # These come first, because the rest of them is free text.
+    "paused by ": "paused",
+    "kill switch pulled by ": "killed",
+    "resumed by ": "resumed",
+    "the pause has ended, but ": "only_pause_ended",
+    "limits changed by ": "limits_changed",
+    r"\S+: .*; nothing is opened until an operator resumes the book$": "halted",
+    ".*Open positions keep their stops, but the rule no longer closes them": "strategy_failed",
+    ".*Nothing is opened until you apply a corrected file": "risk_file_failed",
+    # Breakers and the venue
+    _TRIPPED + "closes positions": "breaker_closes_positions",
+    _TRIPPED + "blocks entries": "breaker_blocks_entries",
+    _TRIPPED + "holds entries": "breaker_holds_entries",
+    _TRIPPED + "blocks nothing": "breaker_blocks_nothing",
+    r"\w+ for order \S+, which has ended or is unknown": "stray_answer",
+    r"\S+: the venue has ended \d+ exits": "exits_keep_failing",
+    r"\S+: the \S+ was not moved to ": "level_not_moved",
+    r"\S+: (the manual entry expired|an entry (of|expired|ended at)) ": "entry_unfilled",
+    r"\S+: an order has filled after its end": "filled_after_end",
+    r"\S+: someone else has traded \S+ That counts as the owner's": "owner_traded",
+    r"\S+ is not taken over, because": "holding_past_level",
+    r"\S+ is not taken over, so": "holding_not_taken_over",
+    # The strategy, its targets and its exits
+    "the strategy has not answered the last bar": "strategy_silent",
+    "the strategy answers again": "strategy_answers_again",
+    r"\S+: more risk is refused": "risk_file_silent",
+    "the book has a backlog": "backlog",
+    r"(\S+: )*an entry was missed": "entry_missed",
+    r"\S+: a target was overtaken": "target_overtaken",
+    r"\S+: a target is over two bars old": "target_late",
+    r"\S+: an \w+ has missed the close": "close_missed",
+    r"\S+: the ATR is not measured yet": "atr_not_measured",
+    r"A position in \S+ has no stop, because a stop beside": "stop_awaits_fill",
+    r"\S+: the new exits apply": "exits_apply_later",
+    # Corporate actions
+    r"\S+ now trades as ": "symbol_renamed",
+    r"\S+: the \S+ of \S+ was not applied": "action_not_applied",
+    r"\S+: the dividend of \S+ is booked": "dividend_after_fill",
+    # Models
+    "a question lacks passages": "passages_missing",
+    "a question has no room for its second round": "second_round_too_long",
+    r"\S+: the models disagree": "models_disagree",
+    "a lesson against .* is in force": "lesson_in_force",
+    "a lesson against .* waits for approval": "lesson_proposed",
+    r"\S+ may be promoted": "model_promotable",
+    r"\S+ has lost its vote": "model_lost_vote",
+    r"\S+ is no longer asked": "model_stopped",
+    # Commands
+    ".* proposes to change ": "limits_proposed",
+    ".* flat until the strategy's next signal": "kept_flat",
+    ".* lets the strategy enter ": "unlocked",
+}
+_REFUSAL_CODES = {
+    r"\w+ in the name of .* has no effect": "not_authorized",
+    "rules not changed": "limits_refused",
+    "nothing was proposed": "proposal_refused",
+    "the book accepts no proposals": "proposals_off",
+    "nothing was traded": "trade_refused",
+    "confirmation ": "confirmation_refused",
+    "request .* was not withdrawn": "withdrawal_refused",
+    "nothing was unlocked": "unlock_refused",
+    "the book does not trade |the book trades on paper|nothing was written off": "write_off_refused",
+    "no model is asked": "analysis_refused",
+    "text .* does not wait for a person": "text_review_refused",
+    "the book does not learn": "lessons_off",
+    "lesson .* is in force already": "lesson_approval_refused",
+    "lesson .* has ended or is unknown": "lesson_dismissal_refused",
+    r"\S+ cannot be promoted": "promotion_refused",
+    r"\S+ cannot be demoted": "demotion_refused",
+    "the edits of the file would undo": "settings_overtaken",
+    "the targets .* were ignored": "targets_refused",
+    r"\S+: corrected bars must be daily": "revision_refused",
+}
+_WORKER_CODES: dict[str, str] = {}
+"""A worker's sentence may quote outside text, but never at its start."""
+
+
+def alert_code(text: str, *, is_from_desk: bool, is_refusal: bool) -> str:
+    """Return the code for an alert's sentence. Its facts are not recovered, so readers must do without them."""
+    desk_codes = _REFUSAL_CODES if is_refusal else _DESK_CODES
+    codes = desk_codes if is_from_desk else _WORKER_CODES
+    return next((code for pattern, code in codes.items() if re.match(pattern, text, re.DOTALL)), UNKNOWN)

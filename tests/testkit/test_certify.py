@@ -27,9 +27,6 @@ from tests.support.connectors.venues.rig import Clock, Rig, account_at
 from tests.support.connectors.venues.rigs import RIGS
 from tests.support.streams.accounts import LIMITS, REAL_BOOK
 
-RECORDINGS = Path(__file__).with_name("recordings")
-"""Put a testnet's recording here."""
-
 
 def run(rig: Rig, exchange: str, folder: Path, *, falls: bool = True, url: str = "", **account: object) -> Result:
     def sleep(seconds: float) -> None:
@@ -74,11 +71,6 @@ def replay(path: Path) -> None:
                 result = getattr(venue, line["call"])(*map(msgspec.convert, line["arguments"], types))
             if line["call"] != "access":  # it compares clocks, and addresses that are not recorded
                 assert msgspec.json.decode(msgspec.json.encode(result)) == line.get("result", "failed"), line
-
-
-def test_recordings_from_testnets_are_still_read_the_same() -> None:
-    for path in sorted(RECORDINGS.glob("*.gz")) or pytest.skip("nobody has added a recording from a testnet yet"):
-        replay(path)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from tests.support.connectors.feeds.binance import binance, data
-from tests.support.connectors.feeds.contract import CHECKS, Check, FeedCase
+from tests.support.connectors.feeds.contract import Check, FeedCase, every_check
 from tests.support.connectors.feeds.servers import (
     Coinbase,
     Kraken,
@@ -54,7 +54,6 @@ CASES = (
 )
 
 
-@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-@pytest.mark.parametrize("case", CASES, ids=str)
+@every_check(CASES)
 def test_an_exchange_feed_meets_the_feed_contract(case: FeedCase, check: Check) -> None:
     asyncio.run(check(case))  # type: ignore[arg-type]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.support.connectors.feeds.contract import CHECKS, Check, FeedCase
+from tests.support.connectors.feeds.contract import Check, FeedCase, every_check
 from tests.support.connectors.feeds.text_sources import CASES, TOKENS
 
 pytestmark = pytest.mark.slow
@@ -16,7 +16,6 @@ def _tokens(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, token)
 
 
-@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
-@pytest.mark.parametrize("case", CASES, ids=str)
+@every_check(CASES)
 def test_a_text_feed_meets_the_feed_contract(case: FeedCase, check: Check) -> None:
     asyncio.run(check(case))  # type: ignore[arg-type]

@@ -1,6 +1,6 @@
 """The contract of every feed, checked against a local server that speaks the source's wire format.
 
-Each kind of feed provides its own `Source` and runs `CHECKS` on it; see tests/connectors/feeds/test_contract.py.
+Each kind of feed provides its own `Source` and runs `every_check` on it; see tests/connectors/feeds/test_contract.py.
 """
 
 import asyncio
@@ -197,8 +197,6 @@ async def emits_repeated_messages_once(case: FeedCase) -> None:
 
 
 async def restores_the_order_of_messages(case: FeedCase) -> None:
-    if not case.reorders:
-        pytest.skip(f"{case}: nothing that its source says tells the order")
     async with case.serve() as source:
         listener = Listener(source.feed())
         end = len(source.expected)
@@ -210,8 +208,6 @@ async def restores_the_order_of_messages(case: FeedCase) -> None:
 
 
 async def reports_the_retry_after_of_a_refusal(case: FeedCase) -> None:
-    if not case.refuses:
-        pytest.skip(f"{case}: its source answers no requests")
     async with case.serve() as source:
         listener = Listener(source.feed())
         began = time.monotonic()
@@ -263,3 +259,15 @@ CHECKS: tuple[Check, ...] = (
     reports_and_skips_invalid_messages,
     leaves_last_received_at_unchanged_while_the_source_is_silent,
 )
+
+
+def every_check(cases: Sequence[FeedCase]) -> pytest.MarkDecorator:
+    """Parametrize a test with each `case`, and each `check` that its source is capable of."""
+    pairs = [
+        pytest.param(case, check, id=f"{case}-{check.__name__}")
+        for case in cases
+        for check in CHECKS
+        if case.reorders or check is not restores_the_order_of_messages
+        if case.refuses or check is not reports_the_retry_after_of_a_refusal
+    ]
+    return pytest.mark.parametrize(("case", "check"), pairs)

@@ -18,6 +18,7 @@ from hypothesis.internal.conjecture import providers
 
 from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import VARIABLES, WITHHELD, keys_in
+from quorum.runtime.garbage_collection import gc_paused
 from tests.support.realdata import MISSING_DATA, REAL_DATA
 from tests.support.s3 import moto_server, new_lake
 from tests.support.seaweedfs import NO_SEAWEEDFS, running_seaweedfs
@@ -59,6 +60,13 @@ def pytest_configure(config: pytest.Config) -> None:
     """Let a worker of pytest-xdist end without freeing the objects of thousands of tests, which takes ten seconds."""
     if hasattr(config, "workerinput"):
         atexit.register(os._exit, 0)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Search for no garbage among the tests and their imports, which would take a fifth of the time."""
+    with gc_paused():
+        return (yield)
 
 
 def pytest_collection_finish() -> None:

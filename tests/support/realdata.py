@@ -1,9 +1,9 @@
-"""Where tests and benchmarks find recorded market data and texts. The README here names their sources."""
+"""Where tests and benchmarks find recorded market data and texts. benchmarks/README.md names their sources."""
 
 import os
 from pathlib import Path
 
-REAL_DATA = Path(os.environ.get("QUORUM_DATA") or Path(__file__).parents[3] / "shared" / "data").resolve()
+REAL_DATA = Path(os.environ.get("QUORUM_DATA") or Path(__file__).parents[2] / "real-data").resolve()
 BARS = REAL_DATA / "bars"
 
 

@@ -7,12 +7,13 @@ QUORUM_TIER says how much is tested:
 - `nightly` is `make nightly`: every test, at full size.
 
 `--servers=without` and `--servers=only` divide a tier, so that tests which wait for Kafka, Chromium, PostgreSQL or
-SeaweedFS do not compete with tests which compute. A test's folder and fixtures decide where it belongs.
+SeaweedFS can have priority over tests which compute. A test's folder and fixtures decide where it belongs.
 """
 
 import os
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import cache
 from inspect import getfile
 from itertools import combinations, product
 from pathlib import Path
@@ -40,11 +41,14 @@ LONGEST_FILES = {
         "integration/test_control.py",
         "integration/test_failover.py",
         "integration/test_lost_fills.py",
-        "simulation/test_hostile.py",
         "test_front_page.py",
         "tutorials/test_tutorials.py",
     )
 }
+FIRST_FOLDERS = "simulation", "system"
+"""Their files are long and only compute, so it does not harm them that `.ci/run` is busiest at its start."""
+LAST_FOLDERS = "agents", "schemas"
+"""Their files are short and only compute, so every core has work until the end."""
 QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").splitlines() if line and line[0] != "#"]
 QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
@@ -135,7 +139,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Keep the tests of this run, and start with the longest files, so that the processes finish together."""
+    """Keep the tests of this run, in an order in which the processes finish together."""
     _mark_unsampled(items)
     if TIER in ("quick", "standard"):
         items[:] = [item for item in items if tier_of(item) == TIER]
@@ -143,7 +147,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = _interleaved([item for item in items if uses_server(item)])
     if config.option.servers == "without":
         items[:] = [item for item in items if not uses_server(item)]
-    items.sort(key=lambda item: item.path not in LONGEST_FILES)
+    items.sort(key=lambda item: _rank(item.path))
+
+
+@cache
+def _rank(file: Path) -> tuple[bool, bool, bool]:
+    """Return the key that sorts a file of tests: the long ones come early, and the short ones last."""
+    is_first = any(file.is_relative_to(TESTS / name) for name in FIRST_FOLDERS)
+    is_last = any(file.is_relative_to(TESTS / name) for name in LAST_FOLDERS)
+    return not is_first, file not in LONGEST_FILES, is_last
 
 
 def _mark_unsampled(items: list[pytest.Item]) -> None:

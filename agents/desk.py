@@ -32,6 +32,7 @@ from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.migrations.states import lifted_desk
 from quorum.schemas.zones import DAY_S
 
 STORED_AS = {
@@ -395,7 +396,7 @@ class Desk:
 
         This does not adapt the state to changed settings; `settings.with_new_settings` does that.
         """
-        for key, saved_attributes in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
+        for key, saved_attributes in unpack(lifted_desk(data), dict[str, dict[str, msgspec.Raw]]).items():
             # The key "" has the state of the whole book, and the other keys are instruments.
             desk_or_instrument = self.instruments.get(key) if key else self
             if desk_or_instrument is None:

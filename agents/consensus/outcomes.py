@@ -286,9 +286,8 @@ def _nominal_duration_ns(call: Call, bar_s: int) -> int:
     That is its horizon, and not the time that has passed, which a holiday would extend. But a call cannot end within
     a bar, so if a bar is longer than the horizon, the time that has passed counts, up to one bar.
     """
-    elapsed_ns = call.ended_at - call.running_since
-    horizon_ns = call.horizon_ns or elapsed_ns  # a call that was saved by 0.4.0 has none
-    return max(horizon_ns, min(elapsed_ns, bar_s * NS_PER_S))
+    elapsed_ns = call.ended_at - call.started_at
+    return max(call.horizon_ns, min(elapsed_ns, bar_s * NS_PER_S))
 
 
 # Late data
@@ -390,7 +389,7 @@ def _was_running_at(call: Call, time: int) -> bool:
     is_awaiting_start = call.awaited_start_price != ""
     if is_awaiting_start or call.is_superseded:
         return False
-    return call.running_since < time < (call.ended_at or NEVER)
+    return call.started_at < time < (call.ended_at or NEVER)
 
 
 def _adjust_call(call: Call, action: CorporateActionTaken, market_price: float) -> None:

@@ -90,8 +90,7 @@ def _start_calls(unstarted: Sequence[Call], span: PriceSpan, clock: Clock) -> No
     """Start the calls that could have been traded at the opening price of a bar or a tick."""
     if span.open <= 0.0:  # no return can be measured from such a price
         return
-    # A call that was saved by 0.4.0 has no `tradable_from`.
-    starting = [call for call in unstarted if span.began_at >= (call.tradable_from or call.made_at)]
+    starting = [call for call in unstarted if span.began_at >= call.tradable_from]
 
     # Of one voter's calls that start together, as after a weekend, only the newest counts.
     # A call of `NO_MODEL` is a baseline, which measures the plain price move after its question, and always counts.

@@ -170,7 +170,7 @@ class Call(msgspec.Struct, kw_only=True):
     regime: Regime
     made_at: int
     tradable_from: int = 0
-    """A price from this time on can start the call. It is 0 in a state of 0.4.0."""
+    """A price from this time on can start the call."""
     horizon_ns: int = 0
     """This much trading time lies between the call's start and its end."""
 
@@ -206,11 +206,6 @@ class Call(msgspec.Struct, kw_only=True):
     def is_scored(self) -> bool:
         """Whether the call is a BUY or a SELL that has run to its end."""
         return self.ended_at != 0 and self.action != "HOLD"
-
-    @property
-    def running_since(self) -> int:
-        """When the call's price move began. A call of 0.4.0 without `started_at` began with its answer."""
-        return self.started_at or self.made_at
 
     @property
     def return_pct(self) -> float:

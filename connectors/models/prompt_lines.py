@@ -10,7 +10,6 @@ from quorum.schemas.events.verdicts import PricePart
 from quorum.schemas.zones import DAY_S, zone_of
 
 _SCORED = "It is scored over that time, from the first price that can be traded after your answer."
-_SCORED_BEFORE = "Unless you name another horizon, it is scored at the first question after {}."
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _PERIODS: dict[Period, str] = {
@@ -138,11 +137,6 @@ def horizon(terms: TermsPart) -> Iterator[str]:
         )
     elif terms.every_min:
         yield f"Horizon: {_length(60 * terms.every_min)}, until the next question{unless}."
-
-
-def earlier_wordings(question: str) -> list[str]:
-    """Return how 0.4.0 may have worded a rendered question, so that its recorded calls can be checked."""
-    return [question.replace(_SCORED, _SCORED_BEFORE.format(limit)) for limit in ("that", "7 days")]
 
 
 def _spacing(terms: TermsPart, unless: str) -> str:

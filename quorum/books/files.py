@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from quorum.archive.calendars import with_calendars
-from quorum.books.daily_job import with_inputs_stated
+from quorum.books.daily_job import up_to_date
 from quorum.books.definitions import with_definitions
 from quorum.books.hints import explained
 from quorum.books.overrides import assignments, overridden
@@ -29,7 +29,7 @@ from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
-from quorum.schemas.migrations.books import migrated, without_retired
+from quorum.schemas.migrations.books import as_the_user_stated, settings_as_they_ran
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
 from quorum.user_code.consent import admit, gets_keys
@@ -41,12 +41,6 @@ BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
 DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
-
-_GENERATED_BUDGET = re.compile(
-    r"(?m)^(budget: \{per_day_usd: 10\} +# for all models, per real day, also in a backtest"
-    r"|  per_day_usd: 10 +# Maximum spending per UTC day, in USD\.)$"
-)
-"""The default as `quorum new` and `quorum ask` wrote it up to 0.5.0. Untouched, it is no budget of the user's."""
 
 
 def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
@@ -117,14 +111,16 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     if _is_stored(path):
         data = _stored(data)
     else:
-        data = with_instruments(overridden(with_inputs_stated(without_retired(data)), path), path)
+        data = overridden(up_to_date(data), path)
+        data = with_instruments(data, path)
     return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
 
 
 def _stored(data: dict[str, Any]) -> dict[str, Any]:
     """Return the settings of a run's book. It spells out every default, so its daily limit is not the user's word."""
+    settings = restated(settings_as_they_ran(data))
     budget = data.get("budget")
-    return restated(migrated(data)) | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
+    return settings | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
 
 
 def written_settings(path: Path) -> dict[str, Any]:
@@ -152,9 +148,7 @@ def written_settings(path: Path) -> dict[str, Any]:
 def parse_written(text: str) -> Any:  # noqa: ANN401 - any value
     """Parse the text of a book's file, without a budget that Quorum has generated. Raises InvalidFileError."""
     data = parse_yaml(text)
-    if _GENERATED_BUDGET.search(text) and isinstance(data, dict) and isinstance(data.get("budget"), dict):
-        data["budget"].pop("per_day_usd", None)
-    return data
+    return as_the_user_stated(data, text) if isinstance(data, dict) else data
 
 
 def with_instruments(data: dict[str, Any], book: Path) -> dict[str, Any]:

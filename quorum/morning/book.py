@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.books.callable_models import callable_models, require_callable
-from quorum.books.daily_job import ARCHIVE, CASSETTE, is_in_ask_folder, text_settings, with_inputs_stated
+from quorum.books.daily_job import ARCHIVE, CASSETTE, is_in_ask_folder, text_settings, up_to_date
 from quorum.books.definitions import definitions_in
 from quorum.books.files import build_book, parse_settings, parse_written, read_settings, written_settings
 from quorum.books.fitting import fitted_to
@@ -53,7 +53,7 @@ class AskFolder:
         self.file = folder / BOOK_FILE
         self.archive = folder / ARCHIVE
         self._in_file = written_settings(self.file) if self.file.is_file() else {}
-        self._written = with_inputs_stated(self._in_file)
+        self._written = up_to_date(self._in_file)
         _check_is_ours(folder, self._written)
         if self._written:
             parse_settings(self._written, self.file)  # its sections are read below as they should be

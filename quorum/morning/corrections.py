@@ -1,7 +1,6 @@
 """Finds what the archive of `quorum ask` now says otherwise than the book's journal, and mends the record with it."""
 
 from bisect import bisect_right
-from collections import defaultdict
 from hashlib import sha256
 from operator import attrgetter
 from typing import cast
@@ -18,14 +17,14 @@ from quorum.replay.warm_up_events import WarmUpBuilder
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode_lines
-from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
+from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import HistoryGiven, PastCall
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import BarClosed
-from quorum.schemas.events.verdicts import ANALYSIS, VerdictGiven
+from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.schemas.fields import MAX_PAST_CALLS
-from quorum.schemas.migrations.books import is_current
+from quorum.schemas.migrations import scores
 from quorum.schemas.topics import BOOKS, TOPIC_OF
 
 LOOK_BACK_NS = 45 * NS_PER_DAY
@@ -61,7 +60,7 @@ def catch_up(session: AskSession, inputs: ArchiveInputs) -> None:
     histories = (each for each in session.journal if type(each) is HistoryGiven and not each.calls)
     revisions = (each for each in histories if each.id.startswith(f"{desk.book.name}/corrected/"))
     corrected = {each.instrument: each.id.rpartition("/")[2] for each in revisions}
-    old_calls = _calls_of_old_release(session)
+    old_calls = _calls_to_score_anew(session)
     for each in priced:
         id_ = f"{desk.book.name}/corrected/{each.name}"
         digest = _digest(differences[each.name])
@@ -103,35 +102,19 @@ def _differs(event: Event, journaled: Event | None) -> bool:
     return any(abs(new - old) > SAME_PRICE * abs(old) for new, old in pairs)
 
 
-def _calls_of_old_release(session: AskSession) -> dict[str, list[PastCall]]:
-    """Return the answers that 0.4.0 has scored by another rule, by instrument, until they have been scored anew."""
+def _calls_to_score_anew(session: AskSession) -> dict[str, list[PastCall]]:
+    """Return the answers that were scored by another rule than today's, by instrument."""
     changes = session.since(0, BOOKS, BookChanged)
-    if is_current(changes[-1].settings):  # this release gives the book its settings after the first catch-up
+    if not scores.were_scored_by_another_rule(changes[-1].settings):  # the settings are renewed after a catch-up
         return {}
 
-    outcomes = {each.prediction: each for each in session.since(0, TOPIC_OF[OutcomeMeasured], OutcomeMeasured)}
     verdicts = [each for each in session.journal if isinstance(each, VerdictGiven)]
-    answers = [each for each in verdicts if not (each.repeats or each.is_second_round)]
     reached = session.since(0, TOPIC_OF[ConsensusReached], ConsensusReached)
     failed = session.since(0, TOPIC_OF[ConsensusFailed], ConsensusFailed)
-    horizons = [horizon_min(book_of(each.settings)) * NS_PER_MIN for each in changes]
+    outcomes = session.since(0, TOPIC_OF[OutcomeMeasured], OutcomeMeasured)
+    horizons_ns = [horizon_min(book_of(each.settings)) * NS_PER_MIN for each in changes]
 
-    calls = defaultdict[str, list[PastCall]](list)
-    events: list[VerdictGiven | ConsensusReached | ConsensusFailed] = [*answers, *reached, *failed]
-    for event in sorted(events, key=attrgetter("seq")):
-        outcome = outcomes.get(event.id)
-        if event.question.startswith(ANALYSIS) or (outcome and outcome.question):
-            continue
-        call = PastCall(
-            id=event.id,
-            question=event.question,
-            model=event.model if isinstance(event, VerdictGiven) else VOTE_NAME,
-            action="HOLD" if isinstance(event, ConsensusFailed) else event.action,
-            confidence=0.0 if isinstance(event, ConsensusFailed) else event.confidence,
-            made_at=event.observed_at,
-            horizon_ns=horizons[bisect_right(changes, event.seq, key=attrgetter("seq")) - 1],
-            outcome=outcome.id if outcome else "",
-            was_correct=outcome.correct if outcome else None,
-        )
-        calls[event.instrument].append(call)
-    return calls
+    def horizon_ns_at(seq: int) -> int:
+        return horizons_ns[bisect_right(changes, seq, key=attrgetter("seq")) - 1]
+
+    return scores.calls_to_score_anew([*verdicts, *reached, *failed], outcomes, horizon_ns_at)

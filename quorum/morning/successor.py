@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorum.agents.desk import Desk
-from quorum.books.daily_job import with_inputs_stated
+from quorum.books.daily_job import up_to_date
 from quorum.books.files import build_book, written_settings
 from quorum.connectors.sources.spelling import exchange_symbol
 from quorum.display.choices import one_of
@@ -68,7 +68,7 @@ def successor_of(path: Path, file: Path, name: str, choice: Choice, now: int, do
     if choice.venue and asked.holdings.cash is None:
         raise BookError("real money is not sized by an assumed account; add --cash with your cash beside what you hold")
 
-    settings: Settings = _seen_from(file, path, with_inputs_stated(written_settings(folder.file))) | {"name": name}
+    settings: Settings = _seen_from(file, path, up_to_date(written_settings(folder.file))) | {"name": name}
     settings["replay"] = settings["replay"] | {"cassette": f"cassettes/{name}"}
     settings = _with_voters(settings, choice)
     with ask_session(path, folder.name) as session:

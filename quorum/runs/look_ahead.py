@@ -81,7 +81,7 @@ class LookAheadCheck(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def stored_check(facts: Mapping[str, object]) -> LookAheadCheck | None:
-    """Return the check among a summary's facts. Voters have none, and neither has a run of 0.5.0 or earlier."""
+    """Return the check among a summary's facts; None if the run made none, as when only voters decide."""
     return msgspec.convert(facts.get(LOOK_AHEAD), LookAheadCheck | None)
 
 

@@ -23,6 +23,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.migrations.runs import equity_column
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -176,8 +177,7 @@ class RunDir:
     def drawdowns(self) -> tuple[Floats, Floats]:
         """Return the drawdown at each point of the equity curve, and the deepest since the point before, in percent."""
         with self._table("equity.parquet", "equity", None) as table:
-            has_deepest = "deepest_pct" in table.column_names  # release 0.5.0 measured only at the points
-            names = "drawdown_pct", "deepest_pct" if has_deepest else "drawdown_pct"
+            names = "drawdown_pct", equity_column("deepest_pct", table.column_names)
             at_points, deepest = (table[name].to_numpy().astype("float64") for name in names)
             return at_points, deepest
 

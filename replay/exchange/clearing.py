@@ -179,8 +179,7 @@ class Clearing:
         at = row.starts_at if at_open else row.last_at
         balances = self.state.foreign_cash | {self.rates.home: self.balance(self.rates.home)}
         later_contracts: dict[str, Decimal] = {}
-        received_at, proceeds = self.state.late_proceeds
-        for trades in (LateTrades(received_at, {self.rates.home: proceeds.copy_negate()}), *self.state.late_trades):
+        for trades in self.state.late_trades:
             if trades.at > (row.starts_at if at_open else row.occurred_at):
                 balances = _added(balances, trades.paid)
                 later_contracts = _added(later_contracts, trades.contracts)

@@ -34,6 +34,7 @@ from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled
+from quorum.schemas.migrations.states import lifted_exchange
 
 REMEMBERED_ORDERS = 10_000
 """Maximum number of order ids kept to recognize repeated orders. They are most of a snapshot: 34 bytes each."""
@@ -134,7 +135,8 @@ class SimulatedExchange:
 
         Raises BookError if there is a position or an order in an instrument that the book does not have.
         """
-        self._start(unpack(data, ExchangeState).moved_to(self._state.instruments))
+        state = unpack(lifted_exchange(data, self._book.currency), ExchangeState)
+        self._start(state.moved_to(self._state.instruments))
 
     def _refresh(self, listing: Listing) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""

@@ -274,8 +274,6 @@ class ExchangeState(msgspec.Struct):
     """When the bars that wait for their share of the cash are traded without the bars that are still missing."""
     late_trades: tuple[LateTrades, ...] = ()
     """The newest ones, oldest first."""
-    late_proceeds: tuple[int, Decimal] = 0, ZERO
-    """What release 0.5.0 and earlier saved in their place: an end of bars, and the proceeds in the book's currency."""
     unchecked_at: int = 0
     """End of the rows after which the account has yet to be checked for ruin; 0 if there are none."""
     check_by: int = NEVER

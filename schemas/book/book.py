@@ -4,7 +4,7 @@ Every number that influences a decision is set here, so two runs on the same dat
 type of a setting defines its bounds (`schemas.book.settings`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -41,7 +41,7 @@ from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
-from quorum.schemas.migrations.books import is_current, migrated
+from quorum.schemas.migrations.books import as_it_ran
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
 Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar", "earnings", "sector"]
@@ -322,21 +322,19 @@ class Book(Section, frozen=True, kw_only=True):
         return [code for code in (self.strategy.code, self.risk.code) if code]
 
 
-def decode_book(data: bytes) -> Book:
+def decode_book(data: bytes, migrate: Callable[[bytes], bytes] = as_it_ran) -> Book:
     """Decode the JSON of a stored book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
-    if not is_current(data):
-        data = msgspec.json.encode(migrated(msgspec.json.decode(data)))
-    return bounded(msgspec.json.decode(data, type=Book))
+    return bounded(msgspec.json.decode(migrate(data), type=Book))
 
 
-def book_of(settings: str) -> Book:
+def book_of(settings: str, migrate: Callable[[bytes], bytes] = as_it_ran) -> Book:
     """Return the book that the settings in a log describe. Raises BookError if this version cannot read them.
 
     Contradictions are not looked for again: `parse.check_book` did that when the settings were journaled, and a newer
     check must not stop a running book.
     """
     try:
-        return decode_book(settings.encode())
+        return decode_book(settings.encode(), migrate)
     except (msgspec.DecodeError, RecursionError) as error:
         raise BookError(f"the book's settings cannot be read by this version: {error}") from None
 

@@ -131,7 +131,7 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
     regime: Regime | None = None
     """State of the instrument's market when the prediction was made."""
     question: Label = ""
-    """Id of the question. Like `started_at` and `ended_at`, it is missing in a log of 0.4.0."""
+    """Id of the question. Like `started_at` and `ended_at`, it may be missing in an old log."""
     started_at: TimeOrZero = 0
     """Time of the price at which the move began."""
     ended_at: TimeOrZero = 0

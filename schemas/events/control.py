@@ -322,8 +322,8 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     They must have opens, reach up to its last bar, and be adjusted for all actions. The book then computes its
     indicators from them, and scores the calls of the last month again."""
     calls: Annotated[tuple[PastCall, ...], PAST_CALLS] = ()
-    """With `revises`: older answers about the instrument to score on these bars, oldest first. This is how a folder
-    of `quorum ask` from 0.4.0 gets its league."""
+    """With `revises`: older answers about the instrument to score on these bars, oldest first. This is how an old
+    folder of `quorum ask` gets its league."""
 
 
 class RecordGiven(Command, frozen=True, kw_only=True):

@@ -60,6 +60,7 @@ def test_a_running_call_ends_as_it_was_begun(host):
     outcomes = outcomes_after(host, (until, 197.0, 198.0))
     assert [each.prediction for each in outcomes] == [each.id for each in calls]
     assert [each.model for each in outcomes] == ["finance", "vader", "consensus"]
+    assert [each.started_at for each in outcomes] == [each.made_at for each in calls]
     for each in outcomes:
         assert (each.return_pct, each.best_pct) == pytest.approx((-1.0, 2.0))
         assert (each.correct, each.timeframe) == (True, "4h")
@@ -68,7 +69,8 @@ def test_a_running_call_ends_as_it_was_begun(host):
 def test_a_waiting_call_starts_at_no_price_from_before_its_answer(host):
     predictions = host.running.desk.voting.outcomes.calls[ETH]
     call = replace(predictions.open[0], awaited_start_price="close", horizon_ns=NS_PER_MIN, made_at=host.now)
-    predictions.open = [call]
+    predictions.open = [replace(call, started_at=0)]
+    assert host.restore(host.to_snapshot())
     ends_at = (host.now // NS_PER_MIN + 1) * NS_PER_MIN
     [outcome] = outcomes_after(host, (ends_at, 210.0, 200.0), (ends_at + NS_PER_MIN, 200.0, 202.0))
     assert (outcome.started_at, outcome.return_pct) == (ends_at, pytest.approx(1.0))

@@ -18,6 +18,7 @@ from quorum.connectors.store.protocol import Store, get_all
 from quorum.lake.format.chain_elements import ChainHead, digest_of
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import StoreError
+from quorum.schemas.migrations.lakes import unstored_group
 from quorum.streams.transports.kafka.consumer_groups import group_commits
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP, LAKE_GROUP_PREFIX
 from quorum.streams.transports.kafka.settings import Kafka
@@ -76,8 +77,7 @@ def ensure_group_name(store: Store) -> str:
     """Return the name of a lake's consumer group, and store one first if it has none. Raises StoreError."""
     data = store.get(GROUP_KEY)
     if data is None:
-        # A lake from before 0.6.0 keeps its group, so its ACLs hold, and old and new archivers can run side by side.
-        name = ARCHIVER_GROUP if store.folders("manifests/") else _new_name()
+        name = unstored_group(has_manifests=bool(store.folders("manifests/"))) or _new_name()
         store.create(GROUP_KEY, encode(_GroupFile(name)))
         data = store.get(GROUP_KEY)  # another archiver may have been first
     try:

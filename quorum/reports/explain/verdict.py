@@ -16,7 +16,6 @@ from quorum.agents.consensus.prompt import digest_of
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.session_closes import SessionCloses
-from quorum.connectors.models.prompt_lines import earlier_wordings
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
 from quorum.projection.wording.evidence import Answer, Signal
@@ -42,6 +41,7 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.migrations.prompts import earlier_wordings
 
 LISTED = 5
 """Maximum number of ids in a message."""

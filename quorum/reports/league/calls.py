@@ -26,6 +26,7 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import ANALYSIS, ASKED_LATER, PORTFOLIO, VerdictFailed, VerdictGiven
+from quorum.schemas.migrations.scores import lifted_outcome
 from quorum.schemas.topics import BOOKS, JOURNAL
 
 Rows = NDArray[Any]
@@ -137,19 +138,18 @@ class Calls:
         if event.action == "HOLD":
             return
 
-        # An outcome of 0.4.0 names neither its question nor the times of its prices.
-        until = event.ended_at or event.observed_at
-        answered_at = until - event.horizon_ms * NS_PER_MS
+        event = lifted_outcome(event)
+        answered_at = event.ended_at - event.horizon_ms * NS_PER_MS
         self.outcomes.add(
             self.models[event.model],
             answered_at,
             self.symbols[event.instrument],
             key_of(event.prediction, event.instrument),
-            key_of(event.question or event.prediction, event.instrument),
+            key_of(event.question, event.instrument),
             SIDES[event.action],
             event.confidence,
-            event.started_at or answered_at,
-            until,
+            event.started_at,
+            event.ended_at,
             event.return_pct,
             nan if event.best_pct is None else event.best_pct,
             nan if event.worst_pct is None else event.worst_pct,

@@ -76,7 +76,7 @@ class _Sorter:
         self._later = calls.later.rows()
         self._moves = last_of_each(calls.moves.rows(), "question")
 
-        # An outcome of 0.4.0 stands under its own id, and counts only until its question is scored by today's rule.
+        # An outcome that stands under its answer's id counts only until the move after that question is measured.
         outcomes = last_of_each(calls.outcomes.rows(), "id")
         rescored = self._answers["id"][np.isin(self._answers["question"], self._moves["question"])]
         self._outcomes = outcomes[~np.isin(outcomes["question"], rescored)]

@@ -27,11 +27,11 @@ from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.migrations.scores import WHY_NO_MOVES
 from quorum.schemas.zones import day_of
 
 FEWEST_TO_JUDGE = 30
 """Independent calls. With fewer, a hit rate says little."""
-_OLD_SCORES = "Quorum 0.4.0 scored these calls by another rule; replay or ask again for always BUY and a finding."
 
 
 class SideRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -223,7 +223,7 @@ def shown(entrants: Iterable[Entrant]) -> list[Entrant]:
 
 
 def _lacks_moves(entrants: Sequence[Entrant]) -> bool:
-    """Return whether the log is of 0.4.0, which has scored calls but not what buying would have made."""
+    """Return whether the log has scored calls but not what buying would have made."""
     return any(len(each.calls) for each in entrants) and not any(len(each.moves) for each in entrants)
 
 
@@ -261,7 +261,7 @@ def league_of(
         )
         for entrant, row, gains, since in judged
     ]
-    finding = _OLD_SCORES if _lacks_moves(entrants) else finding_of(evidence, tries, is_live=is_live)
+    finding = WHY_NO_MOVES if _lacks_moves(entrants) else finding_of(evidence, tries, is_live=is_live)
     return League(
         currency=book.currency, is_live=is_live, finding=finding, rows=rows, votes_on_weights=book.votes_on_weights
     )

@@ -29,7 +29,7 @@ def _reads_indicators(book: Book) -> bool:
 
 
 def _reads_averages(book: Book) -> bool:
-    # Up to 0.5.0, `quorum new` wrote these periods into every book, and nobody meant anything by them.
+    # `quorum new` has written these periods, so the user has meant nothing by them.
     is_left_over = (book.features.ema_fast, book.features.ema_slow) == starter_averages(book.features.bar_s)
     return book.strategy.rule == "ema_cross" or _reads_indicators(book) or is_left_over
 

@@ -24,7 +24,7 @@ TRANSACTION = ResourceType.TRANSACTIONAL_ID
 SHARED_GROUPS = ("reader", "registry", "watcher")
 """Groups without members. A client must name a group to read at all, and needs only the right to describe it."""
 ARCHIVER_GROUP = "archiver"
-"""The group of a lake that was begun before 0.6.0. Each later lake has one whose name begins with the prefix."""
+"""A lake's group has this name, or one that begins with the prefix."""
 LAKE_GROUP_PREFIX = "archiver-"
 GROUPS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer", "sequencer-inputs", "sequencer-commands"),

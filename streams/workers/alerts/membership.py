@@ -66,7 +66,7 @@ class AlertsMembership(Membership):
 def have_different_routes(kafka: Kafka, cluster: Cluster) -> bool:
     """Return whether the running alerts workers differ in their routes. Raises KafkaException.
 
-    Workers of a release before 0.6.0 show no checksum, and are left out.
+    A worker that shows no checksum is left out.
     """
     client_ids = {member.client_id for member in describe_group(kafka, cluster, GROUP).members}
     return sum(client_id.startswith(CLIENT_ID_PREFIX) for client_id in client_ids) > 1

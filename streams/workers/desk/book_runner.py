@@ -34,6 +34,7 @@ from quorum.schemas.events.operations import AlertRaised, JournalProcessed, Proc
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
+from quorum.schemas.migrations.states import lifted_book_runner
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.pace import TICK_NS
 from quorum.streams.workers.desk.executor_watch import ExecutorWatch
@@ -63,36 +64,8 @@ class BookRunnerState(msgspec.Struct, frozen=True):
     software: Software
     unanswered: list[Repeatable] = []
     strategy_bars_needed: int = msgspec.field(name="strategy_needs", default=0)
-    orders_without_answer: list[OrderRequested] = msgspec.field(name="unheard", default_factory=list)
-    """Only a state of 0.4.0 has these here, because it has no `executor_watch`."""
-    executor_watch: ExecutorWatch | None = msgspec.field(name="executor", default=None)
+    executor_watch: ExecutorWatch = msgspec.field(name="executor", default_factory=ExecutorWatch)
     halt_reasons: dict[str, str] = msgspec.field(name="halts", default_factory=dict)
-
-
-class _MovedToDesk(msgspec.Struct):
-    """What a state of 0.5.0 has under `executor`, and a later one has in its desk."""
-
-    is_own: bool = False
-    checksums: dict[str, int] = {}
-
-
-class _StateOf050(msgspec.Struct):
-    executor: _MovedToDesk | None = None
-
-
-def _restore_fields_of_0_5_0(desk: Desk, encoded_state: bytes) -> None:
-    """Copy into a restored desk the two fields that a snapshot of release 0.5.0 keeps in the executor's watch."""
-    moved_fields = msgspec.msgpack.decode(encoded_state, type=_StateOf050).executor
-    if moved_fields:
-        desk.has_seen_real_executor |= moved_fields.is_own
-        desk.accounts.checksums |= moved_fields.checksums
-
-
-def _executor_watch_of(state: BookRunnerState) -> ExecutorWatch:
-    """Return a snapshot's record of what the executor has yet to answer. Release 0.4.0 saved only a list of orders."""
-    if state.executor_watch is not None:
-        return state.executor_watch
-    return ExecutorWatch(orders_without_answer={order.id: order for order in state.orders_without_answer})
 
 
 def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
@@ -349,7 +322,7 @@ class BookRunner:
 
         running = RunningBook(self.name)
         try:
-            encoded = zlib.decompress(saved.state)
+            encoded = lifted_book_runner(zlib.decompress(saved.state))
             state = msgspec.msgpack.decode(encoded, type=BookRunnerState)
             running.restore(state.encoded_book)
             if running.desk is None:  # saved by a version that could not read the settings
@@ -357,7 +330,6 @@ class BookRunner:
         except msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error:
             return False
 
-        _restore_fields_of_0_5_0(running.desk, encoded)
         self.running = running
         self._summarized = None
         self.seq = saved.seq
@@ -367,7 +339,7 @@ class BookRunner:
         self.requests = state.question_count
         self.output_hash = state.output_hash
         self.unanswered = state.unanswered
-        self._executor_watch = _executor_watch_of(state)
+        self._executor_watch = state.executor_watch
         self._halt_reasons = state.halt_reasons
         self._bars_needed_at_last_answer = state.strategy_bars_needed
         return True

@@ -10,17 +10,13 @@ from contextlib import closing, suppress
 from itertools import chain
 from logging import getLogger
 
-from msgspec.structs import replace
-
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.parse import as_read_now
-from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
-from quorum.schemas.migrations.books import is_current
+from quorum.schemas.migrations.books import as_its_file_reads
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import NextOffsets
@@ -207,21 +203,4 @@ def file_of(settings: str) -> Book:
     An older release may have stored other defaults than this one fills in. After the conversion, any difference from
     the real file is an edit by the user, and a changed default does not alter a running book. Raises BookError.
     """
-    book = as_read_now(book_of(settings))
-    if is_current(settings):
-        return book
-
-    # Up to 0.4.0, holding a position overnight was free unless the file named a rate, so a missing rate is read as 0.
-    # The same file now gets the default rates for borrowing, funding and loans. None selects a default.
-    fees = {name: _with_default_rates(rates) for name, rates in book.venue.fees.items()}
-    interest = {name: replace(rates, debit_pct=rates.debit_pct or None) for name, rates in book.venue.interest.items()}
-    venue = replace(_with_default_rates(book.venue), debit_pct=VenueSettings().debit_pct, fees=fees, interest=interest)
-    return replace(book, venue=venue)
-
-
-def _with_default_rates[F: Fees](fees: F) -> F:
-    """Return fees that were stored by 0.4.0 or earlier, with today's defaults for the rates that their file lacked.
-
-    Those releases had no setting for the funding rate, and stored a missing borrowing rate as 0. None is its default.
-    """
-    return replace(fees, borrow_pct=fees.borrow_pct or None, funding_pct=Fees().funding_pct)
+    return as_read_now(book_of(settings, as_its_file_reads))

@@ -19,10 +19,12 @@ from quorum.lake.format.kafka_record import KafkaRecord
 from quorum.replay.audit.run import audit
 from quorum.runs.rundir import BOOK
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
 from quorum.schemas.events.targets import StrategyFailed
+from quorum.schemas.migrations.states import lifted_exchange
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.transports.kafka.wire import unpack
@@ -152,7 +154,8 @@ def _paper_account(book: str, snapshots: Sequence[StateSaved]) -> Iterator[str]:
 def _plain(saved: StateSaved) -> object:
     """Return a paper account as plain values. Its settings are left out, because a release may add to them."""
     state = msgspec.msgpack.decode(zlib.decompress(saved.state))
-    return state | {"settings": "", "exchange": msgspec.msgpack.decode(state["exchange"])}
+    exchange = lifted_exchange(state["exchange"], book_of(state["settings"]).currency)
+    return state | {"settings": "", "exchange": msgspec.msgpack.decode(exchange)}
 
 
 def _lost(before: object, after: object, path: str) -> Iterator[str]:

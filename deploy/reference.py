@@ -258,7 +258,7 @@ def _fields(record: Schema, names: list[str]) -> str:
         field = record["properties"][name]
         about = _about(field)
         default = field.get("default")
-        is_plain = default in (None, "", "0", 0, []) or "const" in field
+        is_plain = default in (None, "", "0", 0, [], {}) or "const" in field
         return f"{_field_type(field)}{'' if is_plain else f', default {_literal(default)}'}{about and f': {about}'}"
 
     def marked(name: str) -> str:

@@ -67,6 +67,8 @@ def _object(record: type, docs: Docs, parts: list[type]) -> Schema:
             required += ["v"] if value["const"] > 1 else []
         if field.default is not msgspec.NODEFAULT:
             value["default"] = msgspec.to_builtins(field.default)
+        elif field.default_factory is dict:
+            value["default"] = {}
         unit = next((f"Unit: {unit}." for end, unit in _UNITS.items() if field.name.endswith(end)), "")
         about = f"{field_doc(record, field.name, docs)} {unit}".strip()
         properties[field.name] = value | given(description=about or None)

@@ -99,7 +99,7 @@ def fresh_copy(value: object) -> object:
 def test_omits_values_that_equal_their_default(sample: Record) -> None:
     """msgspec compares defaults by identity, so equal events could otherwise have different bytes."""
     fields = [field for field in msgspec.structs.fields(type(sample)) if not field.required]
-    defaults = {field.name: field.default for field in fields}
+    defaults = {field.name: {} if field.default_factory is dict else field.default for field in fields}
     bare = msgspec.structs.replace(sample, **defaults)
     copied = msgspec.structs.replace(sample, **{name: fresh_copy(value) for name, value in defaults.items()})
     assert copied == bare

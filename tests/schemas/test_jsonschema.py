@@ -114,6 +114,7 @@ def test_schemas_state_time_units_defaults_and_required_fields(kind: type[Event]
             required.add(field.name)
             assert "default" not in stated
         else:
-            assert stated["default"] == json.loads(msgspec.json.encode(field.default))
+            default = {} if field.default_factory is dict else field.default
+            assert stated["default"] == json.loads(msgspec.json.encode(default))
     assert set(schema["required"]) == required
     assert set(schema["properties"]) == {"type", *(field.name for field in msgspec.structs.fields(kind))}

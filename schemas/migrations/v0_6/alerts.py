@@ -2,9 +2,6 @@
 
 import re
 
-UNKNOWN = "unknown"
-"""The code of a sentence that no pattern matches, such as a strategy's own warning."""
-
 _TRIPPED = r"\S+: the \w+ breaker tripped.* and "
 _DESK_CODES = {
     # These come first, because the rest of them is free text.
@@ -85,7 +82,7 @@ _WORKER_CODES: dict[str, str] = {}
 
 
 def alert_code(text: str, *, is_from_desk: bool, is_refusal: bool) -> str:
-    """Return the code for an alert's sentence. Its facts are not recovered, so readers must do without them."""
+    """Return the code for an alert's sentence; empty for free text, such as a strategy's. Facts are not recovered."""
     desk_codes = _REFUSAL_CODES if is_refusal else _DESK_CODES
     codes = desk_codes if is_from_desk else _WORKER_CODES
-    return next((code for pattern, code in codes.items() if re.match(pattern, text, re.DOTALL)), UNKNOWN)
+    return next((code for pattern, code in codes.items() if re.match(pattern, text, re.DOTALL)), "")

@@ -296,7 +296,8 @@ MAY_BE_EMPTY = """
     TradeConfirmed.reason
     KillSwitchPulled.reason NewsVetted.source NewsDiscarded.source NewsFlagged.source NewsFlagged.claim
     NewsVetted.text NewsDiscarded.text NewsFlagged.excerpt TextAccepted.reason TextRejected.reason Vote.verdict
-    Vote.failure Vote.ignored AlertRaised.refuses BookPaused.deployment BookPaused.signature BookResumed.deployment
+    Vote.failure Vote.ignored AlertRaised.refuses
+    AlertRaised.code BookPaused.deployment BookPaused.signature BookResumed.deployment
     BookResumed.signature TradeConfirmed.deployment TradeConfirmed.signature TradeDeclined.deployment
     TradeDeclined.signature TextAccepted.deployment TextAccepted.signature TextRejected.deployment
     TextRejected.signature KillSwitchPulled.deployment KillSwitchPulled.signature RulesChanged.deployment

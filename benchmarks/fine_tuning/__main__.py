@@ -3,6 +3,8 @@
 - `speed`: examples per second against TRL's SFTTrainer, with short and with long prompts.
 - `recipe`: the time for 20,000 short examples and three epochs, with loading, validations and checkpoints.
 - `learning`: what a small model learns with its base in 16 and in 4 bits.
+- `full`: what a training does while a second process fills the card. Other programs on it may fail meanwhile, so this
+  case runs only if it is named.
 
 The base has random weights, in a temporary folder (16 GB for Llama 3 8B's shape), so nothing is downloaded. Both
 trainers get the same tokens, a batch of 16, rank 16 and alpha 32, and run twice through the examples; the second pass
@@ -15,6 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks.fine_tuning.bases import SHAPES, random_examples, random_model, write_base
+from benchmarks.fine_tuning.full_card import train_on_full_card
 from benchmarks.fine_tuning.learning import compare_precisions, english_task, invented_task
 from benchmarks.fine_tuning.ours import Timing, time_quorum
 from benchmarks.fine_tuning.peer import time_trl
@@ -23,10 +26,11 @@ from quorum.research.learning.lora.gpu import find_gpu
 from quorum.research.learning.lora.memory import GIB
 from quorum.research.learning.lora.settings import LoraSettings
 
-CASES = ("speed", "recipe", "learning")
+USUAL_CASES = ("speed", "recipe", "learning")
+CASES = (*USUAL_CASES, "full")
 SHORT = range(30, 111)
 LONG = range(500, 1_001)
-LIBRARIES = ("torch", "transformers", "peft", "bitsandbytes", "trl")
+LIBRARIES = ("torch", "transformers", "peft", "bitsandbytes", "trl", "liger-kernel")
 
 
 def describe(timing: Timing) -> str:
@@ -81,9 +85,11 @@ def main() -> None:
     parser.add_argument("--without-trl", action="store_true")
     parser.add_argument("--quick", action="store_true", help="use too few examples to measure anything")
     options = parser.parse_args()
-    cases = options.only or CASES
+    cases = options.only or USUAL_CASES
 
     gpu = find_gpu(options.gpu_memory_gib)
+    if "full" in cases and gpu is None:
+        parser.error("the case `full` needs a GPU")
     machine = f"{gpu.name} with {gpu.free_bytes / GIB:.1f} GiB" if gpu else "CPU"
     print(f"{options.shape} on {machine};", ", ".join(f"{name} {version(name)}" for name in LIBRARIES))
     if "learning" in cases:
@@ -93,6 +99,8 @@ def main() -> None:
     with TemporaryDirectory() as scratch:
         base = Path(scratch, options.shape)
         write_base(random_model(options.shape), base)
+        if "full" in cases:
+            train_on_full_card(base, random_examples(1_280, SHORT))
         if "speed" in cases:
             speed(base, is_quick=options.quick, with_trl=not options.without_trl)
         if "recipe" in cases:

@@ -20,8 +20,8 @@ from quorum.research.learning.lora.blueprint import Blueprint
 from quorum.research.learning.lora.gpu import find_gpu
 from quorum.research.learning.lora.loop import fit
 from quorum.research.learning.lora.memory import Layout, Precision
-from quorum.research.learning.lora.merge import write_merged
-from quorum.research.learning.lora.network import Network, float_type
+from quorum.research.learning.lora.merge import merged_type, write_merged
+from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.settings import LoraSettings
 
 MOVES = WORDS[:3]
@@ -114,7 +114,7 @@ def compare_precisions(task: Task, seeds: int) -> Iterator[Score]:
             with TemporaryDirectory() as scratch:
                 fit(trained, blueprint.encode(task.train), task.validation, Path(scratch, "state"), lambda _: None)
                 merged = Path(scratch, "merged")
-                write_merged(blueprint, task.base, trained.copy(), float_type(gpu), merged, trained.quantized_layers())
+                write_merged(blueprint, task.base, trained.copy(), merged_type(gpu), merged, trained.quantized_layers())
                 served = Network(blueprint, merged, layout._replace(precision=full), gpu)  # its new adapter adds 0
             with torch.no_grad():
                 logits = served.logits(test)

@@ -11,7 +11,7 @@ import torch
 
 from benchmarks.fine_tuning.bases import DEVICE
 from quorum.research.learning.data.examples import TrainingExample
-from quorum.research.learning.lora.blueprint import Blueprint
+from quorum.research.learning.lora.blueprint import Blueprint, Encoded
 from quorum.research.learning.lora.gpu import find_gpu, used_bytes
 from quorum.research.learning.lora.loop import TrainingProgress, fit
 from quorum.research.learning.lora.memory import Layout, choose_layout
@@ -40,6 +40,13 @@ def release_memory() -> None:
         torch.cuda.reset_peak_memory_stats()
 
 
+def load_network(blueprint: Blueprint, base: Path, encoded: Sequence[Encoded]) -> Network:
+    """Load a base in the layout that suits the free memory."""
+    gpu = find_gpu()
+    layout = choose_layout(base.name, blueprint.shape, blueprint.workload(encoded), gpu)
+    return Network(blueprint, base, layout, gpu)
+
+
 def time_quorum(
     base: Path, train: Sequence[TrainingExample], validation: Sequence[TrainingExample], settings: LoraSettings
 ) -> Timing:
@@ -48,9 +55,8 @@ def time_quorum(
     started = perf_counter()
     blueprint = Blueprint(base.name, base, settings)
     encoded = blueprint.encode(train)
-    gpu = find_gpu()
-    layout = choose_layout(base.name, blueprint.shape, blueprint.workload(encoded), gpu)
-    network = Network(blueprint, base, layout, gpu)
+    network = load_network(blueprint, base, encoded)
+    layout = network.layout
     ended_at: dict[int, float] = {}
 
     def on_progress(progress: TrainingProgress) -> None:

@@ -1,4 +1,8 @@
-"""Times TRL's SFTTrainer on the same task, with its defaults and with each setting that could make it faster."""
+"""Times TRL's SFTTrainer on the same task, with its defaults and with each setting that could make it faster.
+
+On an H100 and its like, TRL pads to a multiple of 128 tokens, because cuDNN's attention plans anew for every width.
+That would nearly double the short prompts. So both trainers run without cuDNN's attention, and without that padding.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -20,14 +24,18 @@ from quorum.research.learning.lora.gpu import used_bytes
 from quorum.research.learning.lora.memory import Layout
 from quorum.research.learning.lora.settings import LoraSettings
 
-LESS_PADDING = {"train_sampling_strategy": "group_by_length", "pad_to_multiple_of": None}
-NO_PADDING = {"padding_free": True, "pad_to_multiple_of": None}
+GROUPED = {"train_sampling_strategy": "group_by_length"}
+PADDING_FREE = {"padding_free": True}
 NO_CHECKPOINTING = {"gradient_checkpointing": False}
+LIGER = {"use_liger_kernel": True}
 VARIANTS: dict[str, dict[str, Any]] = {
     "defaults": {},
-    "grouped by length": LESS_PADDING,
-    "grouped by length, no checkpointing": LESS_PADDING | NO_CHECKPOINTING,
-    "padding-free, no checkpointing": NO_PADDING | NO_CHECKPOINTING,
+    "grouped by length": GROUPED,
+    "grouped by length, Liger": GROUPED | LIGER,
+    "grouped by length, no checkpointing": GROUPED | NO_CHECKPOINTING,
+    "grouped by length, no checkpointing, Liger": GROUPED | NO_CHECKPOINTING | LIGER,
+    "padding-free, Liger": PADDING_FREE | LIGER,
+    "padding-free, no checkpointing, Liger": PADDING_FREE | NO_CHECKPOINTING | LIGER,
 }
 
 
@@ -60,6 +68,8 @@ def time_trl(
     dataset = datasets.Dataset.from_list(rows)
     mean_tokens = sum(tokens.length for tokens in encoded) / len(encoded)
     for variant, options in VARIANTS.items():
+        if DEVICE == "cpu" and LIGER.items() <= options.items():
+            continue  # its kernels need a GPU
         micro_batch = settings.batch
         # It keeps the same activations as we do, so twice our tokens cannot fit. Each try would load the model.
         while "gradient_checkpointing" in options and micro_batch * mean_tokens > 2 * layout.micro_batch_tokens:
@@ -93,6 +103,7 @@ def _train(
             num_train_epochs=settings.epochs,
             learning_rate=settings.learning_rate,
             max_length=None,
+            pad_to_multiple_of=None,
             use_cpu=DEVICE == "cpu",
             save_strategy="no",
             logging_strategy="no",

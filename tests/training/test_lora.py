@@ -5,7 +5,6 @@ import re
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -13,7 +12,6 @@ from msgspec.structs import replace
 from quorum.connectors.models.own.short_prompt import short_prompt
 from quorum.research.learning.card import read_card
 from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, write_examples
-from quorum.research.learning.lora.memory import Layout
 from quorum.research.learning.lora.settings import best_of
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
@@ -27,7 +25,6 @@ from tests.support.training.examples import made_up, write_data
 torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make training` builds its environment")
 
 from quorum.research.learning.lora.loop import TrainingProgress  # noqa: E402 - needs torch, like the next
-from quorum.research.learning.lora.network import Network  # noqa: E402
 from tests.support.training.bases import write_base  # noqa: E402
 from tests.support.training.models import SETTINGS, assert_served_like_pytorch, converter_in_this_process, served, train  # noqa: E402
 
@@ -95,30 +92,6 @@ def test_a_resumed_training_ends_in_the_same_bytes(base: Path, data: Path, model
     assert read_card(tmp_path).sha256 == read_card(model).sha256
     assert (tmp_path / "curves.json").read_bytes() == (model / "curves.json").read_bytes()
     assert not (tmp_path / "checkpoint.pt").exists()
-
-
-def test_an_exhausted_card_shrinks_the_passes_then_stops_and_resumes(base: Path, data: Path, tmp_path: Path) -> None:
-    losses = Network.losses
-    room = {"examples": 5}
-    layouts: list[Layout] = []
-
-    def within_room(network: Network, batch: list) -> object:
-        layouts.append(network.layout)
-        if len(batch) > room["examples"]:
-            raise torch.OutOfMemoryError
-        return losses(network, batch)
-
-    def fill_the_card(now: TrainingProgress) -> None:
-        if now.step == 7:
-            room["examples"] = 0
-
-    with patch.object(Network, "losses", within_room), pytest.raises(ArchiveError, match="repeat the command"):
-        train(base, data, tmp_path, on_progress=fill_the_card)
-    assert (layouts[0].checkpointing, layouts[-1].checkpointing) == (False, True)
-    steps: list[TrainingProgress] = []
-    train(base, data, tmp_path, on_progress=steps.append)
-    assert steps[0].step == 8
-    assert served(tmp_path).read(short_prompt(None, ["Acme 5 soars"])).chances["BUY"] > 0.5
 
 
 def test_a_person_sees_the_layout_the_memory_and_the_time_left(base: Path, data: Path, tmp_path: Path) -> None:

@@ -316,7 +316,7 @@ def train_and_print(base: str, data: Path, out: Path, settings: LoraSettings, ha
             memory = f"{now.used_bytes / GIB:.1f} GiB"
             bar.update(task, description=f"training in {memory}", completed=now.step, total=now.steps, visible=True)
             if layouts and now.layout != layouts[-1]:
-                say(f"the memory ran out; continuing in {describe_layout(now.layout)}")
+                say(f"the free memory has changed; continuing in {describe_layout(now.layout)}")
             layouts[:] = [now.layout]
             if check := now.check:
                 losses = f"loss {check.train_loss:.3f} in training, {check.validation_loss:.3f} in validation"

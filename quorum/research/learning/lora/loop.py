@@ -110,13 +110,14 @@ def fit(
 ) -> list[CurvePoint]:
     """Train a network's LoRA adapter with early stopping, and return the points of the learning curve.
 
-    Training resumes from `checkpoint` if that file exists. It is written after each validation, on Ctrl-C, and when the
-    GPU's memory runs out. The network is left with the adapter that had the lowest validation loss. Raises ArchiveError
-    if the loss is not finite.
+    Training resumes from `checkpoint` if that file exists. It is written after each validation, on Ctrl-C, and when
+    PyTorch fails, as it does on a full GPU. The network is left with the adapter that had the lowest validation loss.
+    Raises ArchiveError if the loss is not finite.
     """
     settings = network.blueprint.settings
     batches = batches_of([tokens.length for tokens in train], settings)
     encoded_validation = network.blueprint.encode(validation)
+    workload = network.blueprint.workload([*train, *encoded_validation])
     steps = len(batches)
     training = _Training(network)
     if checkpoint.exists():
@@ -140,9 +141,10 @@ def fit(
                 batch = [train[i] for i in batches[training.step]]
                 training.learn(batch, settings.learning_rate * _schedule(training.step + 1, steps))
                 report(None)
+                network.grow(workload)
             else:
                 break
-    except KeyboardInterrupt, torch.OutOfMemoryError:
+    except KeyboardInterrupt, RuntimeError:
         if training.is_whole:
             training.save(checkpoint)
         raise

@@ -20,6 +20,10 @@ WORKING_LAYERS = 2
 """The gradients of the layer at work take up to as much as the activations of so many layers."""
 RESERVE_BYTES = GIB // 2
 """For cuBLAS, for kernels that are loaded later, and for gaps between tensors."""
+PLANNED_SHARE = 0.95
+"""A larger micro-batch gains little, so it leaves the rest of the free memory to other programs, such as a desktop."""
+LEAST_GROWTH = 1.25
+"""A micro-batch grows by at least this factor, so that it does not follow every small change of the free memory."""
 
 
 class Gpu(NamedTuple):
@@ -68,6 +72,11 @@ class Workload(NamedTuple):
     """The largest share of an example's tokens that need logits."""
     batch: int
 
+    @property
+    def batch_tokens(self) -> int:
+        """The most tokens that a batch can have, with padding."""
+        return self.batch * self.longest_tokens
+
 
 class Layout(NamedTuple):
     """How a training is fitted into memory. A step learns from the same batch in every layout."""
@@ -100,17 +109,23 @@ def needed_bytes(shape: ModelShape, workload: Workload, gpu: Gpu, layout: Layout
 
 def choose_layout(base: str, shape: ModelShape, workload: Workload, gpu: Gpu | None) -> Layout:
     """Return the most exact layout that fits, and of those the fastest. Raises ArchiveError if none fits."""
-    whole_batch = workload.batch * workload.longest_tokens
     if gpu is None:
-        return Layout("float32", checkpointing=False, micro_batch_tokens=whole_batch)
+        return Layout("float32", checkpointing=False, micro_batch_tokens=workload.batch_tokens)
 
+    for layout in _fitting_layouts(shape, workload, gpu):
+        return layout
+    raise ArchiveError(_refusal(base, shape, workload, gpu))
+
+
+def _fitting_layouts(shape: ModelShape, workload: Workload, gpu: Gpu) -> Iterator[Layout]:
+    """Yield the layouts that fit, best first, each with the largest micro-batch that it has room for."""
     for smallest in _smallest_layouts(workload, gpu):
         least = needed_bytes(shape, workload, gpu, smallest)
         if least <= gpu.free_bytes:
             fixed = needed_bytes(shape, workload, gpu, smallest._replace(micro_batch_tokens=0))
-            tokens = workload.longest_tokens * (gpu.free_bytes - fixed) // (least - fixed)
-            return smallest._replace(micro_batch_tokens=min(tokens, whole_batch))
-    raise ArchiveError(_refusal(base, shape, workload, gpu))
+            planned = max(least, int(PLANNED_SHARE * gpu.free_bytes))
+            tokens = workload.longest_tokens * (planned - fixed) // (least - fixed)
+            yield smallest._replace(micro_batch_tokens=min(tokens, workload.batch_tokens))
 
 
 def _smallest_layouts(workload: Workload, gpu: Gpu) -> Iterator[Layout]:
@@ -154,6 +169,17 @@ def smaller_layout(layout: Layout, longest_tokens: int) -> Layout | None:
     if layout.micro_batch_tokens > longest_tokens:
         return layout._replace(micro_batch_tokens=max(longest_tokens, layout.micro_batch_tokens * 2 // 3))
     return None if layout.checkpointing else layout._replace(checkpointing=True)
+
+
+def larger_layout(shape: ModelShape, workload: Workload, gpu: Gpu, layout: Layout) -> Layout | None:
+    """Return a layout of the same precision that fits and is clearly faster, or None if there is none."""
+    best = next((each for each in _fitting_layouts(shape, workload, gpu) if each.precision == layout.precision), None)
+    if best is None or best == layout:
+        return None
+    if best.checkpointing != layout.checkpointing:
+        return None if best.checkpointing else best
+    worthwhile_tokens = min(LEAST_GROWTH * layout.micro_batch_tokens, workload.batch_tokens)
+    return best if best.micro_batch_tokens >= worthwhile_tokens else None
 
 
 def micro_batches(lengths: Sequence[int], max_tokens: int) -> list[slice]:

@@ -11,15 +11,22 @@ from shutil import copyfile
 from typing import Any
 
 import safetensors.torch
+import torch
 
 from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE
 from quorum.research.learning.lora.base import CONFIG, DESCRIPTION, INDEX, WEIGHTS
 from quorum.research.learning.lora.blueprint import NOT_TEXT, PROMPT_END, Blueprint
 from quorum.research.learning.lora.fused import matrix_of
+from quorum.research.learning.lora.memory import Gpu
 from quorum.schemas.errors import ArchiveError
 
 _IN_LAYER = re.compile(r"layers\.(?P<index>\d+)\..+")
 """The end of a tensor's name. Its beginning differs between a file and the loaded model."""
+
+
+def merged_type(gpu: Gpu | None) -> Any:
+    """Return the type of the merged weights. The CPU merges them, so a card without bfloat16 needs no more disk."""
+    return torch.bfloat16 if gpu else torch.float32
 
 
 def write_merged(

@@ -17,8 +17,13 @@ import transformers
 
 from quorum.research.learning.lora.blueprint import NOT_TEXT, TARGETS, Blueprint, Encoded
 from quorum.research.learning.lora.fused import fuse
-from quorum.research.learning.lora.memory import Gpu, Layout, micro_batches, smaller_layout
+from quorum.research.learning.lora.gpu import may_be_shortage, usable_bytes
+from quorum.research.learning.lora.memory import Gpu, Layout, Workload, larger_layout, micro_batches, smaller_layout
 from quorum.schemas.errors import ArchiveError
+
+FIRST_WAIT_STEPS = 8
+LONGEST_WAIT_STEPS = 128
+"""Steps between two looks at the free memory. Each shortage doubles them, since a larger layout may fail again."""
 
 
 def float_type(gpu: Gpu | None) -> Any:
@@ -33,7 +38,10 @@ class Network:
         """Load a base model's weights and add a new adapter. Raises ArchiveError if they cannot be read."""
         self.blueprint = blueprint
         self.layout = layout
-        """Gets smaller if the memory runs out."""
+        """Gets smaller if the memory runs out, and larger when there is room."""
+        self.gpu = gpu
+        self._wait_steps = FIRST_WAIT_STEPS
+        self._waited_steps = 0
         self.precisions = [layout.precision]
         """All that the adapter was trained in. A training may be resumed on another card."""
         self.device = "cuda" if gpu else "cpu"
@@ -138,17 +146,31 @@ class Network:
     ) -> list[float]:
         """Call `work` with a batch's micro-batches, and again with a smaller layout while the memory runs out.
 
-        Raises torch.OutOfMemoryError if even the smallest is too large.
+        Raises the last error if even the smallest fails.
         """
         lengths = [tokens.length for tokens in batch]
         while True:
             try:
                 return work([batch[rows] for rows in micro_batches(lengths, self.layout.micro_batch_tokens)])
-            except torch.OutOfMemoryError:
+            except RuntimeError as error:
                 smaller = smaller_layout(self.layout, max(lengths))
-                if smaller is None:
+                if smaller is None or not may_be_shortage(error):
                     raise
-                self.layout = smaller
+            self._shrink(smaller)  # only now, because the error's traceback held the failed pass's tensors
+
+    def _shrink(self, smaller: Layout) -> None:
+        self.layout = smaller
+        torch.cuda.empty_cache()  # the driver and cuBLAS cannot use what PyTorch keeps for later
+        if self._waited_steps:
+            self._wait_steps = min(2 * self._wait_steps, LONGEST_WAIT_STEPS)
+        self._waited_steps = 0
+
+    def grow(self, workload: Workload) -> None:
+        """Count a step, and now and then take a larger layout if other programs have freed memory."""
+        self._waited_steps += 1
+        if self.gpu and self._waited_steps % self._wait_steps == 0:
+            gpu = self.gpu._replace(free_bytes=usable_bytes())
+            self.layout = larger_layout(self.blueprint.shape, workload, gpu, self.layout) or self.layout
 
     @cached_property
     def _adapter(self) -> list[Any]:

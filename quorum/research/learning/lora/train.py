@@ -20,11 +20,11 @@ from quorum.research.learning.data.examples import KINDS, VOTING, TrainingExampl
 from quorum.research.learning.evaluation.metrics import Draws
 from quorum.research.learning.lora.base import WEIGHTS, find_base, find_description
 from quorum.research.learning.lora.blueprint import Blueprint
-from quorum.research.learning.lora.gpu import find_gpu
+from quorum.research.learning.lora.gpu import explaining_shortage, find_gpu
 from quorum.research.learning.lora.loop import TrainingProgress, fit
 from quorum.research.learning.lora.memory import Gpu, choose_layout, describe
-from quorum.research.learning.lora.merge import write_merged
-from quorum.research.learning.lora.network import Network, float_type
+from quorum.research.learning.lora.merge import merged_type, write_merged
+from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.rehearsal import check_description, rehearse
 from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, write_served
 from quorum.research.learning.lora.settings import CurvePoint, Hardware, LoraSettings, best_of
@@ -58,6 +58,7 @@ class TrainingResult(NamedTuple):
     card: Card
 
 
+@explaining_shortage()
 def train_lora(
     base_name: str,
     data: Path,
@@ -87,17 +88,23 @@ def train_lora(
     encoded = blueprint.encode(train)
     gpu = find_gpu(hardware.gpu_memory_gib)
     workload = blueprint.workload(encoded + blueprint.encode([*validation, *test]))
-    layout = choose_layout(base_name, blueprint.shape, workload, gpu)
+    expected = choose_layout(base_name, blueprint.shape, workload, gpu)
     if not any(description.glob(WEIGHTS)):
         check_description(blueprint, description)
-    on_stage(f"{base_name}: {describe(layout, gpu)}")
+    on_stage(f"{base_name}: {describe(expected, gpu)}")
 
     base = find_base(base_name)
     if not (out / PLAN).exists():
         on_stage("checking that the base can be served")
-        rehearse(blueprint, base.folder, float_type(gpu), out)
+        rehearse(blueprint, base.folder, merged_type(gpu), out)
 
-    with _claimed(out, TrainingPlan(base.name, manifest.digest, settings)), _explaining_exhaustion(gpu):
+    # The download and the rehearsal can take an hour, in which other programs take or free memory.
+    gpu = find_gpu(hardware.gpu_memory_gib)
+    layout = choose_layout(base_name, blueprint.shape, workload, gpu)
+    if layout != expected:
+        on_stage(f"the free memory has changed: {describe(layout, gpu)}")
+
+    with _claimed(out, TrainingPlan(base.name, manifest.digest, settings)):
         network = Network(blueprint, base.folder, layout, gpu)
         checks = fit(network, encoded, validation, out / CHECKPOINT, on_progress)
         if checks:
@@ -106,7 +113,7 @@ def train_lora(
 
         on_stage("merging the adapter, and converting the model")
         network.save(out / ADAPTER)
-        write_merged(blueprint, base.folder, network.copy(), float_type(gpu), out / MERGED, network.quantized_layers())
+        write_merged(blueprint, base.folder, network.copy(), merged_type(gpu), out / MERGED, network.quantized_layers())
         until = max(example.until for example in (*train, *validation)) if checks else 0  # validation chose the adapter
         trained = Trained(form=FORM, horizon_ms=manifest.horizon_ms, data_until=until)
         card = Card(
@@ -135,17 +142,6 @@ def _choices(network: Network, gpu: Gpu | None) -> dict[str, int | str]:
         "checkpointing": "on" if network.layout.checkpointing else "off",
         "micro_batch_tokens": network.layout.micro_batch_tokens,
     }
-
-
-@contextmanager
-def _explaining_exhaustion(gpu: Gpu | None) -> Iterator[None]:
-    try:
-        yield
-    except torch.OutOfMemoryError:
-        raise ArchiveError(
-            f"{gpu.name if gpu else 'the CPU'} has run out of memory; close other programs that use it or set a lower"
-            " --gpu-memory-gib, and repeat the command to resume"
-        ) from None
 
 
 def _validation(train: Sequence[TrainingExample], candidates: Sequence[TrainingExample]) -> list[TrainingExample]:

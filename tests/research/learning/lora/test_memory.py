@@ -13,6 +13,7 @@ from quorum.research.learning.lora.memory import (
     ModelShape,
     Workload,
     choose_layout,
+    larger_layout,
     micro_batches,
     needed_bytes,
     smaller_layout,
@@ -99,6 +100,30 @@ def test_a_layout_shrinks_to_one_example_with_checkpointing():
     while smaller := smaller_layout(layouts[-1], 110):
         layouts.append(smaller)
     assert layouts[-2:] == [Layout("nf4", False, 110), Layout("nf4", True, 110)]
+
+
+def test_a_micro_batch_leaves_memory_to_other_programs():
+    layout = choose_layout("8B", SHAPES["8B"], SHORT, card(16))
+    assert needed_bytes(SHAPES["8B"], SHORT, card(16), layout) < card(16).free_bytes - GIB // 2
+
+
+@pytest.mark.parametrize("workload", [SHORT, LONG])
+def test_a_shrunk_layout_grows_back_to_the_chosen_one(workload):
+    chosen = choose_layout("8B", SHAPES["8B"], workload, card(16))
+    smallest = Layout("nf4", checkpointing=True, micro_batch_tokens=workload.longest_tokens)
+    assert larger_layout(SHAPES["8B"], workload, card(16), smallest) == chosen
+    assert larger_layout(SHAPES["8B"], workload, card(16), chosen) is None
+
+
+@pytest.mark.parametrize("gib", [4, 9, 15.5, 16.5])
+def test_a_layout_stays_unless_clearly_more_memory_is_free(gib):
+    chosen = choose_layout("8B", SHAPES["8B"], SHORT, card(16))
+    assert larger_layout(SHAPES["8B"], SHORT, card(gib), chosen) is None
+
+
+def test_a_growing_layout_keeps_the_precision_of_the_loaded_weights():
+    chosen = choose_layout("8B", SHAPES["8B"], SHORT, card(16))
+    assert larger_layout(SHAPES["8B"], SHORT, card(80), chosen) == Layout("nf4", False, SHORT.batch_tokens)
 
 
 @given(st.lists(st.integers(1, 300), min_size=1, max_size=40), st.integers(1, 3_000))

@@ -287,7 +287,7 @@ def _alteration(given: Any, read: object, path: str = "") -> tuple[str, str] | N
         return path, f"{given!r} must be written as {read!r}"
     parts: Iterable[tuple[Any, Any]]
     if isinstance(read, dict):
-        parts = ((name, part) for name, part in read.items() if name in given)  # a migration may add a field
+        parts = read.items()
     elif isinstance(read, list):
         parts = enumerate(read)
     else:

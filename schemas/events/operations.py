@@ -25,15 +25,14 @@ class AlertRaised(Event, frozen=True, kw_only=True):
     """Category by which the alert is routed to channels. An alert of the kind `breaker` only repeats a
     `BreakerTripped`."""
     code: Label = ""
-    """What has happened, such as `halted` or `trade_refused`. Empty only for free text that was stored without one."""
+    """What has happened, such as `halted` or `trade_refused`. Empty if an earlier release wrote the alert."""
     facts: dict[Name, Fact] = msgspec.field(default_factory=dict)
     """The values that `text` names. The fact `reason` is a code too, such as `no_price`."""
 
-    def __post_init__(self) -> None:
-        """Give a code to an alert that was stored without one. Every decoder comes through here."""
-        if self.code == "" and isinstance(self.text, str):  # a wrong type is for `check` to refuse
-            code = alert_code(self.text, is_from_desk=bool(self.cause), is_refusal=bool(self.refuses))
-            msgspec.structs.force_setattr(self, "code", code)
+    @property
+    def known_code(self) -> str:
+        """The code, also of an alert that was stored without one. The field stays empty, so a log keeps its hash."""
+        return self.code or alert_code(self.text, is_from_desk=bool(self.cause), is_refusal=bool(self.refuses))
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):

@@ -109,7 +109,7 @@ class Shortfalls:
             self._scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if event.code == "stop_awaits_fill":
+        if event.known_code == "stop_awaits_fill":
             self._stop_waits = self._stop_waits or event.text
 
     def on_trade_approved(self, event: TradeApproved) -> None:

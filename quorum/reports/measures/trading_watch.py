@@ -85,7 +85,7 @@ class TradingWatch:
         self.holdings[event.key].expired_at.append(event.observed_at)
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if event.code == "action_not_applied":
+        if event.known_code == "action_not_applied":
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 
     def on_trade_approved(self, event: TradeApproved) -> None:

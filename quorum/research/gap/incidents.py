@@ -92,5 +92,5 @@ def _of_orders(session: LiveSession) -> Iterator[Incident]:
         ):
             yield Incident("refused order", entry.observed_at, entry.observed_at, entry.key, entry.reason)
     for alert in session.derived(AlertRaised):
-        if alert.code == "entry_missed":
+        if alert.known_code == "entry_missed":
             yield Incident("missed entry", alert.observed_at, alert.observed_at, detail=alert.text)

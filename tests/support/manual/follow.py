@@ -101,6 +101,7 @@ class _Fork:
     """A `quorum` command in a copy of this process."""
 
     def __init__(self, words: list[str], variables: dict[str, str], terminal: int) -> None:
+        import_module("quorum.replay.run")  # most commands need it, and import it only once they run
         if command := COMMANDS.get(words[1]):
             import_module(f"quorum.cli.{command.target.partition(':')[0]}")
         self._code: int | None = None

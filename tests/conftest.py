@@ -18,7 +18,7 @@ from hypothesis.internal.conjecture import providers
 
 from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import VARIABLES, WITHHELD, keys_in
-from quorum.runtime.garbage_collection import gc_paused
+from quorum.runtime.garbage_collection import gc_paused, tune_garbage_collector
 from tests.support.realdata import MISSING_DATA, REAL_DATA
 from tests.support.s3 import moto_server, new_lake
 from tests.support.seaweedfs import NO_SEAWEEDFS, running_seaweedfs
@@ -42,6 +42,10 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make te
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+# In the processes that start from here, the idle threads of NumPy and LightGBM would spin while other tests wait.
+os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
+os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _frozen_heap() -> Iterator[None]:
@@ -51,6 +55,7 @@ def _frozen_heap() -> Iterator[None]:
     """
     gc.collect()
     gc.freeze()
+    tune_garbage_collector(has_batches=True)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gc, "get_freeze_count", lambda: 1)
         yield

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.research.learning.card import read_card
-from quorum.research.learning.lora.memory import GIB, Gpu
+from quorum.research.learning.lora.memory import GIB, Gpu, Layout
 from quorum.schemas.errors import ArchiveError
 from tests.support.training.examples import write_data
 
@@ -14,6 +14,8 @@ torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make 
 
 from quorum.research.learning.lora import network as networks  # noqa: E402 - needs torch, like the next
 from quorum.research.learning.lora import train as training  # noqa: E402
+from quorum.research.learning.lora.blueprint import Blueprint  # noqa: E402
+from quorum.research.learning.lora.gpu import explaining_shortage  # noqa: E402
 from tests.support.training.bases import write_base  # noqa: E402
 from tests.support.training.models import SETTINGS, converter_in_this_process, train  # noqa: E402
 
@@ -101,6 +103,16 @@ def test_a_card_that_is_too_full_to_be_opened_is_refused(base, data, tmp_path, m
     with pytest.raises(ArchiveError):
         train(base, data, tmp_path / "out")
     assert not (tmp_path / "out").exists()
+
+
+def test_a_shortage_while_the_weights_are_quantized_is_recognized(base, monkeypatch):
+    def quantize(*_, **__):
+        raise SHORTAGES[0]
+
+    monkeypatch.setattr("bitsandbytes.functional.quantize_4bit", quantize)
+    layout = Layout("nf4", checkpointing=False, micro_batch_tokens=100)
+    with pytest.raises(ArchiveError), explaining_shortage():
+        networks.Network(Blueprint("tiny", base, SETTINGS), base, layout, None)
 
 
 def test_the_layout_suits_the_memory_that_is_free_after_the_download(card, base, data, tmp_path, monkeypatch):

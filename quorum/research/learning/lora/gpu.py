@@ -15,7 +15,8 @@ from quorum.schemas.errors import ArchiveError
 
 FIRST_WITH_BFLOAT16 = (8, 0)
 """Compute capability of the RTX 30 series. Older cards only emulate bfloat16, slowly."""
-_NVIDIA_ERROR = re.compile(r"CUDA (driver )?error|CUBLAS_STATUS_|CUDNN_STATUS_")
+_GPU_ERROR = re.compile(r"CUDA (driver )?error|CUBLAS_STATUS_|CUDNN_STATUS_|automatic conversion of the weights")
+"""transformers raises the last in place of any error that occurs while it converts weights to 4 bits."""
 _NO_MEMORY = re.compile(r"out of memory|ALLOC_FAILED")
 
 
@@ -55,7 +56,7 @@ def may_be_shortage(error: RuntimeError) -> bool:
     Only PyTorch's allocator raises OutOfMemoryError. The driver and cuBLAS take memory of their own, such as for a
     kernel's first use, and do not always say so when there is none.
     """
-    return isinstance(error, torch.OutOfMemoryError) or bool(_NVIDIA_ERROR.search(str(error)))
+    return isinstance(error, torch.OutOfMemoryError) or bool(_GPU_ERROR.search(str(error)))
 
 
 @contextmanager
@@ -66,9 +67,9 @@ def explaining_shortage() -> Iterator[None]:
     except RuntimeError as error:
         if not may_be_shortage(error):
             raise
-        reason = str(error).partition("\n")[0]
+        reason = re.split(r"\n|\. | when calling", str(error))[0]
         is_certain = isinstance(error, torch.OutOfMemoryError) or _NO_MEMORY.search(reason)
-        failure = "has run out of memory" if is_certain else f"has failed, perhaps for lack of memory ({reason[:60]})"
+        failure = "has run out of memory" if is_certain else f"has failed, perhaps for lack of memory ({reason})"
         raise ArchiveError(
             f"the GPU {failure}; close other programs that use it or set a lower --gpu-memory-gib, and repeat the"
             " command to resume"

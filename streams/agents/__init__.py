@@ -5,15 +5,18 @@
     ticks ─────────▶ build_bars ─────────▶ bars ───────┐
     ticks, texts, verdicts, fills, commands ───────────┤
                                                        ▼
-    ┌──────────▶ targets ─────────────────────────▶ sequencer
+    ┌──────────▶ targets ─────────────────────────▶ sequencer ◀──▶ strategies (in `quorum live`)
     │                                                  ▼
-    run_strategies ◀─────────────────────────────── journal
+    run_strategies (in a worker of its own) ◀────── journal
                                                        ▼
     ┌─ decide_orders ─────────────────────────────────────────────────┐
     │  ingestion ─▶ consensus ─▶ breakers ─▶ goals ─▶ risk ─▶ orders  │
     └─────────────────────────────────────────────────────────────────┘
                                                        ▼
                                  verdict-requests, signals, risk-decisions, orders
+
+`run_strategies` runs only in a worker that has the role `strategy` without the role `sequencer`. In `quorum live`,
+which has both, the sequencer asks the strategies itself, and commits a bar together with their answer.
 
 Ingestion, consensus, circuit breakers and risk are stages inside `decide_orders`, and not four agents. A risk check
 must see every fill and every tripped breaker before it approves the next order. With topics between the stages, the

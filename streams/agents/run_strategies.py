@@ -9,12 +9,14 @@ each once. If their answers differ, the journal shows that to one of them, which
 """
 
 import asyncio
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
 
 import faust
 
+from quorum.schemas.topics import PARTITIONS
 from quorum.streams.transports.kafka.faust.application import commit_regularly, input_of
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
@@ -50,6 +52,10 @@ class StrategyRole:
         self.partitions: dict[int, Strategies] = {}
         self._recovered_offsets: dict[int, int] = {}
         """The offset of each partition's newest record when this worker recovered it."""
+        self._assigned_elsewhere: set[int] = set()
+        """The partitions that other workers have now."""
+        self._in_use = threading.Lock()
+        """Held while a thread works with `partitions`. A rebalance comes in another thread than a fetch."""
         self._is_idle = True
         """Whether no fetch is being processed; False after a failure."""
 
@@ -58,6 +64,17 @@ class StrategyRole:
 
         Return the offset up to which recovery has read the partition. If the consumer is behind it, it may skip ahead.
         """
+        with self._in_use:
+            # A fetch may still arrive after its partition has gone to another worker.
+            if partition in self._assigned_elsewhere:
+                return 0
+            recovered_offset = self._run_strategies(partition, frames)
+
+        self._release_partitions_of_others()
+        return recovered_offset
+
+    def _run_strategies(self, partition: int, frames: Iterable[JournalFrame]) -> int:
+        """Recover, process and commit, and return the offset up to which recovery has read the partition."""
         self._is_idle = False  # stays False if this raises, so that no half-changed state is saved
 
         # 1. Recover, if the partition is new to this worker. That reads the journal, so older records are skipped.
@@ -92,9 +109,19 @@ class StrategyRole:
         strategies.start(checkpoint.seqs)
 
     def on_assigned(self, partitions: set[int]) -> None:
-        """Release the partitions that other workers have after a rebalance."""
-        for partition in self.partitions.keys() - partitions:
-            self.partitions.pop(partition).close()
+        """Record which journal partitions this worker has after a rebalance, and release the others."""
+        self._assigned_elsewhere = set(range(PARTITIONS)) - partitions
+        self._release_partitions_of_others()
+
+    def _release_partitions_of_others(self) -> None:
+        """End the strategies of the partitions that other workers have. A fetch in progress does that at its end."""
+        if not self._in_use.acquire(blocking=False):
+            return
+        try:
+            for partition in self.partitions.keys() & self._assigned_elsewhere:
+                self.partitions.pop(partition).close()
+        finally:
+            self._in_use.release()
 
     def save(self) -> None:
         """Save a snapshot of every strategy, unless a journal record has been only partly processed."""

@@ -21,11 +21,13 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.agents import build_bars
 from quorum.streams.agents.decide_orders import DeskRole
+from quorum.streams.agents.run_strategies import StrategyRole
 from quorum.streams.app import create_app
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import SequencerCheckpoint
 from quorum.streams.workers.feeds.window_handler import WindowHandler
 from quorum.streams.workers.feeds.window_processor import PartitionState
 from quorum.streams.workers.feeds.windows import Watermark
@@ -128,6 +130,33 @@ def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.Mo
         role.handle_fetch(processed, [])
     role.save()
     assert [n for n, desk in desks.items() if desk.save_all_snapshots.called] == [0, 2]
+
+
+def test_a_strategy_worker_lets_go_of_a_partition_that_it_loses_while_it_recovers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    role = StrategyRole(Kafka())
+    started: list[Mock] = []
+
+    def start_strategies(*_: object) -> Mock:
+        started.append(Mock())
+        return started[-1]
+
+    def read_checkpoint(_kafka: Kafka, partition: int) -> tuple[int, SequencerCheckpoint]:
+        if partition == 7:
+            role.on_assigned({1})
+            assert not started[-1].close.called, "they would start their processes after their end"
+        return 5, SequencerCheckpoint()
+
+    monkeypatch.setattr("quorum.streams.agents.run_strategies.Strategies", start_strategies)
+    monkeypatch.setattr("quorum.streams.agents.run_strategies.newest_checkpoint_with_offset", read_checkpoint)
+    role.on_assigned({1, 2, 7})
+    for partition in (1, 2, 7, 7, 1):  # a second fetch of 7 was on its way
+        role.handle_fetch(partition, [])
+
+    assert [strategies.close.call_count for strategies in started] == [0, 1, 1]
+    assert [strategies.built_in.feed.call_count for strategies in started] == [2, 1, 1]
+    assert list(role.partitions) == [1]
 
 
 def test_a_consumer_stops_quietly_after_its_thread_has_ended(caplog: pytest.LogCaptureFixture) -> None:

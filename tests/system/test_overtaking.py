@@ -107,7 +107,9 @@ class Cluster:
             while not self._stop.wait(0.1):
                 seq = min(seq + records_per_s // 10, len(self.records(book)))
                 self.desk_seq = seq if book == BOOK.name else self.desk_seq
-                self.send(PROGRESS, build_progress_report(f"p{seq}", book, seq, self.kernel.now), partition_of(book))
+                if seq:  # a desk reports nothing before a book's first record
+                    progress = build_progress_report(f"p{seq}", book, seq, self.kernel.now)
+                    self.send(PROGRESS, progress, partition_of(book))
 
         self.desk_seq = 0
         self._start(work)
@@ -269,7 +271,11 @@ def test_ticks_share_a_transaction_unless_they_may_lead_to_an_order(
         cluster.await_all_ticks()
         minute_ns = 60 * NS_PER_S
         cluster.kernel.sleep((2 * minute_ns - cluster.kernel.now % minute_ns) / NS_PER_S - 3.005)
-        ticks = [send_tick(number) for number in range(350)]
+        ticks = [send_tick(number) for number in range(270)]
+
+        # One slow packet takes longer than the sequencer may, so there is none around the bar's close and the kill.
+        monkeypatch.setattr(cluster.broker, "hop", lambda: cluster.kernel.after(0.0015))
+        ticks += [send_tick(number) for number in range(270, 350)]
         kill = cluster.kill()
         ticks += [send_tick(number) for number in range(350, 360)]
 

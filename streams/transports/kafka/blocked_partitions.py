@@ -66,7 +66,7 @@ def blocked_partitions_message(blocked: Sequence[BlockedPartition]) -> str:
     kill_warning = ", not even the kill switch" if blocks_commands else ""
     return (
         f"an open transaction blocks {names}{and_more}, so no later record there is"
-        f" read{kill_warning}; restart its producer with the same transactional id, or abort it"
+        f" read{kill_warning}; start its producer with the same transactional id"
         " (docs/runbook.md#blocked-partition)"
     )
 

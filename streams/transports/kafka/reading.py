@@ -311,6 +311,13 @@ def await_commits(kafka: Kafka, topic: str, partition: int) -> None:
 
     Another writer's open transaction hides every record after its first.
     """
+    if not wait_for_commits(kafka, topic, partition, SETTLE_S):
+        advice = "see docs/runbook.md#blocked-partition"
+        raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; {advice}")
+
+
+def wait_for_commits(kafka: Kafka, topic: str, partition: int, timeout_s: float) -> bool:
+    """Wait until the transactions that are now open in a partition have ended. Return False after `timeout_s`."""
     with Reader(kafka, isolation_level="read_uncommitted") as reader:
         _, written_end = reader.bounds(topic, partition)
 
@@ -318,8 +325,16 @@ def await_commits(kafka: Kafka, topic: str, partition: int) -> None:
         _, readable_end = bounds_of(kafka, [(topic, partition)])[topic, partition]
         return readable_end >= written_end
 
-    if not wait_until(is_all_readable, SETTLE_S):
-        raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
+    return wait_until(is_all_readable, timeout_s)
+
+
+def read_hidden(kafka: Kafka, topic: str, partition: int) -> Iterator[Message]:
+    """Yield a partition's records from its oldest open transaction on, whether committed, aborted or neither."""
+    partition_id = topic, partition
+    _, readable_end = bounds_of(kafka, [partition_id], TIMEOUT_S)[partition_id]
+    with Reader(kafka, reset="earliest", finds_ends=True, isolation_level="read_uncommitted") as reader:
+        for messages in reader.read_to_end({partition_id: readable_end}):
+            yield from messages
 
 
 def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:

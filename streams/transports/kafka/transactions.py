@@ -43,9 +43,26 @@ def transaction(producer: Producer) -> Iterator[Producer]:
 
     After any failure the producer is of no further use; the next one with its id aborts the transaction.
     """
-    try:
+    with _fatal_error_unwrapped():
         producer.begin_transaction()
         yield producer
         producer.commit_transaction(TIMEOUT_S)
+
+
+@contextmanager
+def aborted_transaction(producer: Producer) -> Iterator[Producer]:
+    """Write what the block produces, and then abort it. Raises as `transaction` does."""
+    with _fatal_error_unwrapped():
+        producer.begin_transaction()
+        yield producer
+        producer.flush(TIMEOUT_S)  # an abort would drop the records that are not sent yet
+        producer.abort_transaction(TIMEOUT_S)
+
+
+@contextmanager
+def _fatal_error_unwrapped() -> Iterator[None]:
+    """Raise a producer's fatal error as KafkaError."""
+    try:
+        yield
     except SystemError as error:  # Python wraps the client's fatal error if a log callback follows it
         raise KafkaError(f"a transaction cannot be written: {error.__cause__}") from None

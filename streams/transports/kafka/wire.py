@@ -24,7 +24,7 @@ ALREADY_JOURNALED = "already_journaled"
 A restore copies fills back to `fills`, and a strategy copies to `targets` the answers that its sequencer took directly.
 """
 FILLER = b"/filler"
-"""Key of a record without a value, with which a restore fills an offset that had no record. No book has this name."""
+"""Key of a record without a value, which only takes up an offset. No book has this name."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
@@ -123,9 +123,9 @@ def read_frame(
 
 
 def is_filler(key: bytes | None, value: bytes | None) -> bool:
-    """Return whether a record is a placeholder, written by a restore so that other records keep their offsets.
+    """Return whether a record is a placeholder, which readers skip like a transaction marker.
 
-    Readers skip it like a transaction marker.
+    A restore writes it so that other records keep their offsets, and a sequencer to end a hanging transaction.
     """
     return value is None and key == FILLER
 

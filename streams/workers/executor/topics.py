@@ -6,6 +6,7 @@ that opens the id therefore finds everything that its predecessor may still send
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -30,6 +31,7 @@ from quorum.streams.transports.kafka.reading import (
     newest_checkpoint,
     read_backwards,
     read_events,
+    read_hidden,
     read_partition,
 )
 from quorum.streams.transports.kafka.records import heads_of, read_trusted
@@ -212,9 +214,13 @@ def _orphan_report(orphan: PlacementStarted) -> DifferenceFound:
 
 
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
-    """Return the last report of any executor of this book and venue."""
-    await_commits(kafka, EXECUTORS, 0)
-    reports = (read_trusted(message, ExecutorReported) for message in read_backwards(kafka, EXECUTORS, 0))
+    """Return the last report of any executor of this book and venue, even if its transaction is still open.
+
+    Waiting would not do: the caller's own last report may hang, and only its next one ends that transaction.
+    """
+    hidden = list(read_hidden(kafka, EXECUTORS, 0))
+    newest_first = chain(reversed(hidden), read_backwards(kafka, EXECUTORS, 0))
+    reports = (read_trusted(message, ExecutorReported) for message in newest_first)
     return next(
         (report for report in reports if report is not None and (report.book, report.venue) == (book, venue)), None
     )

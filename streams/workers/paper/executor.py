@@ -11,6 +11,7 @@ journal lacks entries that the account reflects, or has an answer that the accou
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -27,6 +28,7 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
+from quorum.streams.transports.kafka.hanging import CommitWatch, end_hanging_transactions
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import (
@@ -109,6 +111,7 @@ class PaperExecutor(WorkerService):
         """By topic: its next offset, and the monotonic time since which books have waited for a record there."""
         self._fills_end = 0
         """Offset after the last fill read at the start or written since."""
+        self._commit_watch = CommitWatch(kafka, PAPER_FILLS, partition)
         self._snapshots = Snapshots(kafka)
         self.fills = 0
         """Answers produced since the start."""
@@ -129,7 +132,8 @@ class PaperExecutor(WorkerService):
         yield from self._recover()
 
         starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
-        with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
+        self._reader = Reader(self._kafka, starts, group="executor-inputs")
+        with self._reader, closing(self._commit_watch), until_stopped():
             while True:
                 yield self._pause_s()
                 self._poll_and_execute()
@@ -145,8 +149,12 @@ class PaperExecutor(WorkerService):
 
         Raises KafkaError if the journal no longer contains the entries that a book needs.
         """
-        for topic in (JOURNAL, PAPER_FILLS):  # an open transaction would hide the newest records
-            await_commits(self._kafka, topic, self._partition)
+        # An open transaction would hide the newest records. No snapshot has hidden fills, so they are produced again.
+        end_hanging_transactions(
+            self._kafka, [self._producer], PAPER_FILLS, self._partition, should_commit=lambda: False
+        )
+        await_commits(self._kafka, JOURNAL, self._partition)
+
         names = [*self._preset_books, *newest_checkpoint(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
 
@@ -591,9 +599,15 @@ class PaperExecutor(WorkerService):
         """Write events in one transaction, which fails if another executor has taken over."""
         full_name = self._kafka.name(topic)
         on_delivery = self._on_fill_delivered if topic == PAPER_FILLS else None
+        began_s = time.monotonic()
         with transaction(self._producer) as producer:
             for event in events:
                 produce(producer, full_name, event, self._partition, on_delivery=on_delivery)
+
+        # The next snapshot counts these fills as produced, so it must be certain that the book gets them.
+        if topic == PAPER_FILLS:
+            self._commit_watch.on_commit(self._fills_end - 1, began_s)
+            self._commit_watch.confirm()
 
     def _on_fill_delivered(self, error: object, message: Message) -> None:
         """Record the offset after a fill that Kafka has acknowledged. The producer calls this."""

@@ -656,6 +656,7 @@ class Sequencer(WorkerService):
         self._journal.write(journaled, [*self._dead_letters, *self._alerts])
         self._written_s = time.monotonic()
         if journaled and self._strategies:
+            self._journal.await_readable()  # what they save and publish must not rest on a transaction that hangs
             self._strategies.on_commit(JournalBatch(journaled, self._journal.end_offset))
 
         self._desk_lead.on_commit(journaled, self._journal.seqs)

@@ -3,8 +3,12 @@
 A Kafka record, or *frame*, holds many journal records. Its header has a checkpoint with the offset of every input, so a
 new writer resumes after the last committed transaction: no input is lost or processed twice. Transactional ids fence
 off a writer that was thought dead.
+
+A transaction is committed only once readers can get the one before it. So if Kafka leaves one hanging, nothing is
+committed behind it, and however it ends, the journal has no gap.
 """
 
+import time
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -21,14 +25,15 @@ from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
+from quorum.streams.transports.kafka.hanging import CommitWatch, end_hanging_transactions
 from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     Reader,
-    await_commits,
     newest_checkpoint,
     offset_at,
     read_backwards,
+    read_hidden,
     read_partition,
 )
 from quorum.streams.transports.kafka.records import JournalFrame, checkpoint_of, read_trusted
@@ -69,6 +74,7 @@ class Journal(JournalNumbering):
         self._kafka = kafka
         self._partition = partition
         self._producers: deque[Producer] = deque()
+        self._commit_watch = CommitWatch(kafka, JOURNAL, partition)
         self.end_offset = 0
         """The offset after the last Kafka record that this writer has committed."""
         self._assumed_end_offset: int | None = None
@@ -108,6 +114,7 @@ class Journal(JournalNumbering):
     def close(self) -> None:
         """Disconnect."""
         self._producers.clear()
+        self._commit_watch.close()
 
     def _make_producer(self, number: int) -> Producer:
         """Return a producer that fences off the previous one of this name and aborts that one's open transaction."""
@@ -121,7 +128,10 @@ class Journal(JournalNumbering):
         Return the checksums of those records, by their identities. The journal's end is only assumed until the first
         write confirms it, because a broker that has been replaced as leader may show an old one.
         """
-        await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
+        # An open transaction would hide the newest records.
+        end_hanging_transactions(
+            self._kafka, self._producers, JOURNAL, self._partition, should_commit=self._is_hidden_transaction_whole
+        )
 
         self._assumed_end_offset = 0
         has_checkpoint = False
@@ -138,6 +148,24 @@ class Journal(JournalNumbering):
             if len(checksums) >= REMEMBERED_IDS:
                 break
         return dict(checksums)
+
+    def _is_hidden_transaction_whole(self) -> bool:
+        """Return whether the oldest open transaction continues the journal, and has all records up to its checkpoint.
+
+        Such a transaction can be committed even if it was meant to be aborted, because no reader has got past it.
+        """
+        seqs = dict(newest_checkpoint(self._kafka, self._partition).seqs)
+        frames = map(JournalFrame.of, read_hidden(self._kafka, JOURNAL, self._partition))
+        for checkpoint, heads in filter(None, map(JournalFrame.heads, frames)):
+            for head in heads:
+                if head.seq != seqs.get(head.book, 0) + 1:
+                    return False
+                seqs[head.book] = head.seq
+
+            # Each frame of a transaction has the checkpoint of the transaction's end.
+            if checkpoint.seqs.items() <= seqs.items():
+                return True
+        return False
 
     def load_seqs_and_offsets(self) -> None:
         """Load each book's last sequence number and the input offsets from the partition's newest Kafka record.
@@ -316,6 +344,7 @@ class Journal(JournalNumbering):
         def on_delivery(_error: object, message: Message) -> None:
             delivered.append(message)
 
+        began_s = time.monotonic()
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(journaled):
                 headers = frame_headers(checkpoint, frame.count(b"\n") + 1 if frame else 0)
@@ -326,9 +355,17 @@ class Journal(JournalNumbering):
                 producer.flush(TIMEOUT_S)
                 self._confirm_end(self._assumed_end_offset, delivered)
 
+            # Nothing may be committed behind a hanging transaction. The frames travel meanwhile, so this costs no time.
+            self.await_readable()
+
         # A producer is busy for a moment after its commit, so the next transaction uses another.
         self._producers.rotate(1)
         self.end_offset = cast("int", delivered[-1].offset()) + 1  # a commit waits for all delivery reports
+        self._commit_watch.on_commit(self.end_offset - 1, began_s)
+
+    def await_readable(self) -> None:
+        """Wait until readers can get all that is committed. Raises KafkaError if it hangs, or has been aborted."""
+        self._commit_watch.confirm()
 
     def _confirm_end(self, assumed_end: int, delivered: Sequence[Message]) -> None:
         """Raise KafkaError if the journal has records after `assumed_end`, the offset from which this writer resumed.

@@ -164,6 +164,21 @@ BUGS = {
         "",
     ),
 }
+HANGING_BUGS = {
+    "commits-behind-hanging-frame": Bug(
+        "sequencer", 0, "streams.workers.sequencer.writer", "self._commit_watch.confirm()", "self._commit_watch.close()"
+    ),
+    "strategy-trusts-hanging-frame": Bug(
+        "sequencer", 0, "streams.workers.sequencer.sequencer", "self._journal.await_readable()", "pass"
+    ),
+    "takes-abort-for-commit": Bug(
+        "sequencer", 0, "streams.transports.kafka.hanging", "if not list(records):", "if list(records) is None:"
+    ),
+    "counts-hanging-fills": Bug(
+        "executor", 0, "streams.workers.paper.executor", "self._commit_watch.confirm()", "self._commit_watch.close()"
+    ),
+}
+"""These need a lost marker and an abort at the right moments, which few seeds have. A law stages both."""
 
 
 @contextmanager

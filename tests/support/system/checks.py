@@ -86,6 +86,10 @@ ONLY_IN_REPLAYS = frozenset(
 Missing = Iterator[tuple[str, str]]
 
 
+def _without_fillers(messages: list[Message]) -> list[Message]:
+    return [message for message in messages if not wire.is_filler(message.key(), message.value())]
+
+
 class Topics:
     """The committed records of all topics, decoded."""
 
@@ -98,7 +102,7 @@ class Topics:
     def refresh(self) -> None:
         for partition, start in self._read.items():
             self._read[partition] = end = partition.end()
-            for message in partition.read(start, end) if end > start else ():
+            for message in _without_fillers(partition.read(start, end)) if end > start else ():
                 events = journal_records_of(message) if partition.topic == JOURNAL else [read_trusted(message, Event)]
                 self.records[partition.topic] += [(message, event) for event in events]
 
@@ -365,6 +369,6 @@ def check_lake(store: Store, broker: Broker) -> None:
         manifests = [link.manifest for link in chain.links]
         found = [each for batch in segments_of(store, manifests, {}) for _, records in batch for each in records]
         messages = broker.partition((chain.topic, chain.partition)).read(0, manifests[-1].next if manifests else 0)
-        if found != [record_of(message) for message in messages]:
+        if found != [record_of(message) for message in _without_fillers(messages)]:
             kind = "lost" if len(found) < len(messages) else "diverged"
             raise ViolationError(kind, f"the lake has {len(found)} records of {chain.name}, and Kafka {len(messages)}")

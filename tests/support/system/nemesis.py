@@ -11,7 +11,7 @@ and a slow start stretches the steps of the new owner.
 from collections.abc import Callable, Sequence
 
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.transports.kafka.settings import SESSION_MS
+from quorum.streams.transports.kafka.settings import SESSION_MS, partition_of
 from quorum.streams.workers.sequencer.inputs import IDLE_TIMEOUT_S
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kernel import Process, Task
@@ -38,6 +38,8 @@ ELECTED = (
     "targets",
     "strategy-states",
 )
+ABORT_AFTER_S = (3, 25)
+"""Age at which an administrator aborts a hanging transaction. The runbook allows that only after its timeout."""
 MAX_MACHINES = 10
 SLOW_STEPS = 0.4
 """In a slow start, the share of points at which a thread waits when it first gets there."""
@@ -73,6 +75,8 @@ class Nemesis:
         faults = [fault for fault in self._plan.faults if fault in OF_PROCESSES + OF_SERVICES]
         if "takeover" in self._plan.faults:
             Task(kernel, kernel.task.process, "takeovers", lambda: self._take_over(until))
+        if "lost marker" in self._plan.faults:
+            Task(kernel, kernel.task.process, "lost markers", lambda: self._lose_markers(until))
         if "power cut" in self._plan.faults:  # late, because little happens after it
             kernel.at(until - int(rng.uniform(2, 10) * NS_PER_S), self._cut_power)
         while kernel.after(pause_s := rng.expovariate(1 / self._plan.fault_every_s)) < until:
@@ -107,6 +111,32 @@ class Nemesis:
             self.healed_at = max(self.healed_at, kernel.after(seconds))
             kernel.sleep(seconds)
             self._retire(spare)
+
+    def _lose_markers(self, until: int) -> None:
+        """Again and again, leave a transaction hanging. An administrator aborts it, unless its writer is faster."""
+        kernel = self._kernel
+        rng = self._kernel.rng
+        while kernel.after(pause_s := rng.uniform(5, 20)) < until:
+            kernel.sleep(pause_s)
+            topic = rng.choice(("journal", "paper-fills"))
+            partition = self._broker.topics[topic][partition_of(rng.choice(self._plan.books).name)]
+            kernel.note("fault", f"lost marker: {topic}/{partition.number}", "fault: lost marker")
+            partition.markers_to_lose = 1
+            while partition.markers_to_lose and kernel.now < until:
+                kernel.sleep(0.5)
+            partition.markers_to_lose = 0
+
+            # Left alone, a writer soon ends the transaction itself. So all workers often freeze, after a last write.
+            abort_at = kernel.after(rng.uniform(*ABORT_AFTER_S))
+            if rng.random() < 0.5:
+                kernel.sleep(rng.uniform(0, 1.5))
+                self.healed_at = max(self.healed_at, abort_at)
+                for machine in self._machines.values():
+                    machine.process.paused_until = max(machine.process.paused_until, abort_at + NS_PER_S)
+            kernel.sleep((abort_at - kernel.now) / NS_PER_S)
+            if partition.hanging():
+                kernel.note("fault", f"abort: {topic}/{partition.number}", "fault: hanging transaction aborted")
+                partition.abort_hanging(kernel.now)
 
     def _cut_power(self, _: None) -> None:
         """Kill all workers at once. One partition of the prices comes back later than a sequencer waits for it."""

@@ -47,6 +47,8 @@ OF_REQUESTS = ("store errors", "model errors", "venue errors", "bad inputs")
 """Faults that strike single requests, at a rate."""
 OF_HANDOVERS = {"takeover": 0.35, "slow start": 0.35, "power cut": 0.12}
 """Faults aimed at the moments in which a role changes hands, with their shares of the seeds."""
+LOST_MARKERS = 0.2
+"""Share of the seeds in which transactions hang."""
 
 
 @dataclass(frozen=True)
@@ -104,6 +106,7 @@ def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     handovers = Random(f"handovers {seed}")
     aimed = [fault for fault, share in OF_HANDOVERS.items() if handovers.random() < share]
     aimed += ["strategy errors"] * (any(book.code for book in books) and handovers.random() < 0.5)
+    aimed += ["lost marker"] * (Random(f"markers {seed}").random() < LOST_MARKERS)
     return Plan(
         books=tuple(map(without_idle, books)),
         workers=workers,

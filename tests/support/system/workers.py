@@ -24,6 +24,7 @@ from quorum.streams.supervisor.monitoring.health import Health, NextOffsets
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import is_filler
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
@@ -168,7 +169,8 @@ class FaustLoop[Role: (DeskRole, StrategyRole)]:
             offset = cast("int", message.offset())
             self._kernel.counts["journal record redelivered"] += offset <= self._newest.get(partition, -1)
             self._newest[partition] = max(offset, self._newest.get(partition, -1))
-            fetched.setdefault(partition, []).append(JournalFrame.of(message))
+            if not is_filler(message.key(), message.value()):
+                fetched.setdefault(partition, []).append(JournalFrame.of(message))
         for partition, records in fetched.items():
             needed = self._role.handle_fetch(partition, records)
             self._processed[partition] = records[-1].offset + 1

@@ -1,6 +1,7 @@
 """A Kafka cluster in memory: partitions, transactions, and the network that leads to it.
 
 It never loses what it has acknowledged, as with three replicas and `acks=all`. It neither compacts nor expires records.
+But it can lose a transaction's marker, as Apache Kafka does if the partition has no leader at that moment.
 """
 
 from collections.abc import Callable, Iterator
@@ -43,6 +44,8 @@ class Partition:
         self.written_at: list[int] = []
         self.readers: dict[Reader, None] = {}
         self.leaderless_until = self.start = 0
+        self.markers_to_lose = 0
+        """How many of the next markers are never written, which leaves their transactions hanging."""
         self._transactions: list[Transaction | None] = []
         self._open: dict[Transaction, int] = {}
 
@@ -73,9 +76,30 @@ class Partition:
         self.messages = [None] * self.start
 
     def mark(self, transaction: Transaction, now: int) -> None:
-        if self._open.pop(transaction, None) is not None:
-            del transaction.unmarked[self]
-            self._add(None, transaction, now)
+        """Write the marker of a transaction that the coordinator has ended, unless it is lost."""
+        if self not in transaction.unmarked:
+            return
+        del transaction.unmarked[self]
+        if self.markers_to_lose:
+            self.markers_to_lose -= 1
+        else:
+            self._end(transaction.name, now, is_aborted=transaction.is_aborted)
+
+    def hanging(self) -> list[Transaction]:
+        """Return the open transactions for which no marker will come."""
+        return [transaction for transaction in self._open if self not in transaction.unmarked]
+
+    def abort_hanging(self, now: int) -> None:
+        """Abort the hanging transactions, as an administrator does with kafka-transactions.sh."""
+        for transaction in self.hanging():
+            self._end(transaction.name, now, is_aborted=True)
+
+    def _end(self, name: str, now: int, *, is_aborted: bool) -> None:
+        """Write a marker. It names only the producer, so it also decides that producer's hanging transactions."""
+        for transaction in [each for each in self._open if each.name == name]:
+            del self._open[transaction]
+            transaction.is_aborted = is_aborted
+        self._add(None, None, now)
 
     def _add(self, message: Message | None, transaction: Transaction | None, now: int) -> None:
         self.messages.append(message)
@@ -178,12 +202,13 @@ class Broker:
             newest = self._newest[name] = Transaction(name, self.kernel.after(timeout_s))
         return newest
 
-    def commit(self, name: str, epoch: int) -> bool:
-        """Commit, unless the producer is fenced. Readers see the records only once the markers have followed."""
+    def commit(self, name: str, epoch: int, *, is_aborted: bool = False) -> bool:
+        """Commit or abort, unless the producer is fenced. Readers see the records once the markers have followed."""
         if self.is_fenced(name, epoch):
             return False
-        if (transaction := self._newest.get(name)) is not None:
+        if (transaction := self._newest.get(name)) is not None and not transaction.is_ended:
             transaction.is_ended = True
+            transaction.is_aborted = is_aborted
             for partition in transaction.unmarked:
                 self.kernel.at(max(self.hop(), partition.leaderless_until), self._mark, (partition, transaction))
         return True

@@ -106,6 +106,14 @@ class Producer:
             self._fenced()
             self._raise_failure()
 
+    def abort_transaction(self, timeout: float) -> None:
+        name = f"abort {self._topic}"
+        self._kernel.point(name)
+        abort = partial(self._broker.commit, self._id, self._epoch, is_aborted=True)
+        if not self._broker.request(name, abort, timeout):
+            self._fenced()
+            self._raise_failure()
+
     def _raise_failure(self) -> None:
         if self._failure is not None:
             raise KafkaException(self._failure)

@@ -20,7 +20,7 @@ import yaml
 from quorum.connectors.models import ModelClient, provider_of
 from quorum.connectors.models.answers import TOOL
 from quorum.connectors.models.budget import CappedBudget
-from quorum.connectors.models.http_errors import is_about_account
+from quorum.connectors.models.http_errors import ABOUT_ACCOUNT
 from quorum.connectors.voters import Answer, Failure
 from quorum.schemas.book.voters import BudgetSettings
 from tests.support.clones import recorded
@@ -99,7 +99,7 @@ def main() -> int:
             answer, body = replayed(row, server)
             said = answer.said
             if isinstance(said, Failure):  # none of them is about the account, so none may stop a run
-                is_right = said.reason == row["expected"] and not is_about_account(said.detail)
+                is_right = said.reason == row["expected"] and said.code not in ABOUT_ACCOUNT
             else:
                 tokens = answer.prompt_tokens + answer.reply_tokens
                 is_right = said.action == row["expected"] and tokens == stated_tokens(body)

@@ -11,7 +11,6 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.models.http_errors import (
-    NO_LOGIN,
     connection_lost,
     no_connection,
     refusal,
@@ -89,8 +88,9 @@ def _call_error(error: Exception, within_s: float) -> CallError:
     if failure := unsent(error):
         if failure.cause == "network":
             return no_connection()
-        detail = f"{NO_LOGIN}: {failure.reason}" if failure.cause == "credentials" else failure.reason
-        return CallError("unavailable", detail, FREE)
+        if failure.cause == "credentials":
+            return CallError("unavailable", f"nothing was sent: {failure.reason}", FREE, code="no_login")
+        return CallError("unavailable", failure.reason, FREE)
     if isinstance(error, ClientError):
         return _refused(error.response)
     if isinstance(error, ReadTimeoutError):

@@ -20,8 +20,8 @@ from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
     FREE,
-    MALFORMED,
     UNKNOWN,
+    CallError,
     Reply,
     as_dict,
     billed_reply,
@@ -90,14 +90,15 @@ class Converse:
             apply = runtime.apply_guardrail
             self._guardrail = Guardrail(apply, settings.guardrail, settings.guardrail_version, longest_s)
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
         system, user, symbols = corrected(rendered, correction)
         form = {name: answer_schema(symbols)[name] for name in _FIELDS}
         tool = OfferedTool(Function(TOOL, TOOL_TEXT, form))
         with self._dialect.attempt() as wording:
             # A model that garbles a tool call tends to do so again, and then writes a valid text.
-            choice = None if correction.startswith(MALFORMED) else wording.fields.get("tool_choice")
+            has_garbled = correction is not None and correction.code == "malformed"
+            choice = None if has_garbled else wording.fields.get("tool_choice")
             if not choice and not symbols:  # a question about weights describes its own form
                 system = f"{system}\n\n{FORM}"
             chat = Chat(model=self._model_id, messages=[Message("system", system), Message("user", user)])

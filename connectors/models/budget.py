@@ -171,6 +171,7 @@ class CappedBudget:
         with self._lock:
             for account in self._accounts_of(model, at, in_run=True):
                 if reason := account.refusal(worst_usd):
+                    error = OverBudgetError(reason, model=model)
                     alerts = list(account.alerts(at, refused=True))
                     break
             else:
@@ -180,10 +181,10 @@ class CappedBudget:
                     if not has_consent:
                         self._on_allowance.add(hold)
                     return hold
-                reason = f"{NEEDS_CONSENT}: {THREE_WAYS}"
+                error = OverBudgetError(f"{NEEDS_CONSENT}: {THREE_WAYS}", code="needs_consent", model=model)
                 alerts = list(self._consent_alerts(model, at))
         self._send_alerts(alerts)
-        raise OverBudgetError(reason)
+        raise error
 
     def settle(self, hold: Hold, actual_usd: Decimal) -> None:
         """Replace the reserved cost of a call by its actual cost. Raises ValueError if that was done before."""

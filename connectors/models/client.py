@@ -41,6 +41,7 @@ from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.verdicts import (
     NOTHING,
     CallEvent,
+    FailCode,
     FailReason,
     ModelCallEnded,
     ModelCallStarted,
@@ -60,6 +61,7 @@ MIN_CONTEXT_TOKENS = 1024
 
 No server truncates to fewer tokens, so a lower count is a placeholder or leaves out cached tokens.
 """
+_NOT_ASKED = Failure(reason="unavailable", detail="")
 Emit = Callable[[CallEvent], None]
 _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
@@ -111,12 +113,14 @@ class _Room:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome = "unavailable"
             error.detail = f"the model used up its {limit:,} tokens by thinking"
+            error.code = ""
             error.is_reworded = self.tokens > limit
         elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
             self.tokens = self._first
             error.may_retry = False
             error.outcome = "unavailable"
             error.detail = "the server cut the reply off early; give it a larger context"
+            error.code = ""
         elif "greater than `thinking.budget_tokens`" in error.complaint:  # Claude's least budget is our first limit
             self.tokens = self._most
             error.is_reworded = limit < self._most
@@ -132,7 +136,7 @@ class Attempts:
         """`until` is the deadline, as a `time.monotonic()` value."""
         self._until = until
         self._has_retried = False
-        self.correction = ""
+        self.correction: CallError | None = None
         """What was wrong with the answer that is asked for again."""
 
     def __iter__(self) -> Iterator[int]:
@@ -146,7 +150,7 @@ class Attempts:
         if self._has_retried or not error.may_retry or not _wait_for_retry(error, self._until):
             return False
         self._has_retried = True
-        self.correction = error.detail if error.outcome == "unparsable" else ""
+        self.correction = error if error.outcome == "unparsable" else None
         return True
 
 
@@ -193,13 +197,13 @@ class ModelClient:
         attempts = Attempts(until)
         for attempt in attempts:
             if until - time.monotonic() < MIN_CALL_S:
-                return self._answer(calls, "timeout", "no time is left for a call")
+                return self._answer(calls, Failure(reason="timeout", detail="no time is left for a call"))
             if held := self._wait_out_pause(until):  # the provider's failure, which a live circuit must count
                 return replace(self._answer(calls), said=failure_of(held), was_asked=True)
             try:
                 call = self._call(request, rendered, attempts.correction, attempt, until, step)
             except OverBudgetError as error:
-                return self._answer(calls, "over_budget", str(error))
+                return self._answer(calls, failure_of(error))
             calls.append(call)
             if not isinstance(call.result, CallError) or not attempts.allow_another(call.result):
                 break
@@ -216,15 +220,18 @@ class ModelClient:
         while awaited != self._pause.until:  # another call may prolong it meanwhile
             awaited = self._pause.until
             if (pause_s := self.pause_s) and not _sleep(pause_s, until):
-                detail = f"{self._pause.reason}; calls wait for {ceil(pause_s):,} s"
-                return CallError("throttled", detail, FREE, may_retry=True)
+                cause = self._pause.cause
+                detail = f"{cause.detail}; calls wait for {ceil(pause_s):,} s"
+                return CallError(
+                    "throttled", detail, FREE, may_retry=True, code=cause.code, http_status=cause.http_status
+                )
         return None
 
-    def _answer(self, calls: list[CompletedCall], reason: FailReason = "unavailable", detail: str = "") -> Answer:
-        """Build the answer from all calls. The last call decides; `reason` applies if there was none."""
+    def _answer(self, calls: list[CompletedCall], without_call: Failure = _NOT_ASKED) -> Answer:
+        """Build the answer from all calls. The last call decides; `without_call` applies if there was none."""
         said, reply, _ = calls[-1] if calls else (None, FREE, NOTHING)
         return Answer(
-            said=failure_of(said) if isinstance(said, CallError) else said or Failure(reason=reason, detail=detail),
+            said=failure_of(said) if isinstance(said, CallError) else said or without_call,
             reply_sha256=_digest(reply.arguments),
             parameters_sha256=self.parameters,
             model_version=reply.model_version,
@@ -238,7 +245,7 @@ class ModelClient:
         self,
         request: VerdictRequested,
         rendered: Rendered,
-        correction: str,
+        correction: CallError | None,
         attempt: int,
         until: float,
         step: CallPosition,
@@ -405,10 +412,13 @@ def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()
         return CallError("unparsable", str(unfit), may_retry=True)
 
 
-def failure_of(error: CallError) -> Failure:
+def failure_of(error: CallError | OverBudgetError) -> Failure:
     """Convert the error of a model call to the `Failure` that the voter reports instead of an opinion."""
+    if isinstance(error, OverBudgetError):
+        code: FailCode = "needs_consent" if error.code == "needs_consent" else ""
+        return Failure(reason="over_budget", detail=str(error), code=code)
     reason: FailReason = "unavailable" if error.outcome == "throttled" else error.outcome
-    return Failure(reason=reason, detail=tidied("title", error.detail))
+    return Failure(reason=reason, detail=tidied("title", error.detail), code=error.code, http_status=error.http_status)
 
 
 def _digest(text: str) -> str:

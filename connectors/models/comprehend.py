@@ -18,14 +18,14 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.budget import Budget, OverBudgetError
-from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit
+from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit, failure_of
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.http_errors import unreadable
 from quorum.connectors.models.provider import FREE, CallError, error_code_of
 from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.voters.lexicons import CACHED_TEXTS, LexiconVoter, steady
 from quorum.connectors.voters.portfolio import PerInstrument
-from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.connectors.voters.protocol import Answer
 from quorum.schemas.events.verdicts import (
     NOTHING,
     ModelCallEnded,
@@ -123,11 +123,10 @@ class ComprehendVoter:
                 voter = LexiconVoter(NAME, lambda text: self._scores.get(text, 0.0), THRESHOLD, certain=1.0)
                 answer = PerInstrument(voter).answer(request, within_s)
             except OverBudgetError as error:
-                answer = no_opinion("over_budget", str(error))
+                answer = Answer(said=failure_of(error))
             except CallError as error:
-                answer = no_opinion(
-                    "timeout" if error.outcome == "timeout" else "unavailable", error.detail, was_asked=error.was_asked
-                )
+                failure = replace(failure_of(error), reason="timeout" if error.outcome == "timeout" else "unavailable")
+                answer = Answer(said=failure, was_asked=error.was_asked)
         return replace(answer, parameters_sha256=self._parameters, cost_usd=sum(costs, NOTHING))
 
     def _score(self, request: VerdictRequested, texts: list[str], until: float, costs: list[Decimal]) -> None:

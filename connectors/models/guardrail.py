@@ -60,6 +60,8 @@ class Guardrail:
                 billed,
                 may_retry=error.may_retry and billed == FREE,
                 retry_after_s=error.retry_after_s,
+                code=error.code,
+                http_status=error.http_status,
             ) from None
         if not is_passed:
             raise intervened(billed)

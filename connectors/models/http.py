@@ -74,7 +74,7 @@ class HttpProvider(ABC):
     def _joined(self, events: list[Json]) -> object:
         """Return the response that a stream's events add up to. Raises CallError if they stop before its end."""
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
         try:
             with self._votes.attempt() as wording:

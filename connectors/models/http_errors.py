@@ -7,6 +7,7 @@ it.
 import re
 import time
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from http import HTTPStatus as Status
 
 from quorum.connectors.models.provider import (
@@ -21,6 +22,7 @@ from quorum.connectors.models.provider import (
     quotable,
 )
 from quorum.connectors.retry_after import advised_delay_s, duration_s, retry_delay_s
+from quorum.schemas.events.verdicts import FailCode
 
 _COMPLAINING = (400, 422, 500)
 """Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
@@ -39,33 +41,41 @@ _FILTERED_TEXTS = ("Content Exists Risk", "input was flagged", "Request blocked:
 """The filters of DeepSeek and OpenRouter have no code of their own."""
 _QUOTED = (400, 404, 413, 422, 424)
 """Statuses whose messages help to correct a book. Those about the account are quoted too."""
-_STATUSES: dict[int, tuple[Outcome, bool, str]] = {
-    401: ("unavailable", False, "the key is not accepted"),
-    402: ("unavailable", False, "the account has no credit"),
-    403: ("unavailable", False, "the key may not use this model, or has expired"),
-    404: ("unavailable", False, "there is no such model or address, as when an endpoint lacks its /v1"),
-    424: ("unavailable", True, "the model failed"),
-    429: ("throttled", False, "the provider limits the rate of calls"),
-    **dict.fromkeys((408, 504, 524), ("timeout", True, "the provider gave up on the model")),
+_STATUSES: dict[int, tuple[Outcome, bool, FailCode]] = {
+    401: ("unavailable", False, "bad_key"),
+    402: ("unavailable", False, "no_credit"),
+    403: ("unavailable", False, "no_access"),
+    404: ("unavailable", False, "no_model"),
+    424: ("unavailable", True, "model_failed"),
+    429: ("throttled", False, "rate_limit"),
+    **dict.fromkeys((408, 504, 524), ("timeout", True, "provider_timeout")),
 }
-"""Outcome of a status, whether the model may have run, and what to say."""
-BAD_KEY = _STATUSES[401][2]
-NO_CREDIT = _STATUSES[402][2]
-NO_ACCESS = _STATUSES[403][2]
-NO_MODEL = _STATUSES[404][2]
-BAD_REQUEST = "the provider does not take the request"
-NO_LOGIN = "nothing was sent"
-NO_CONNECTION = "no connection to the provider"
-DAY_USED_UP = "the account's quota for the day is used up"
-_ABOUT_ACCOUNT = {
-    BAD_KEY: re.compile(
+"""Outcome of a status, whether the model may have run, and its code."""
+_WORDING: dict[FailCode, str] = {
+    "bad_key": "the key is not accepted",
+    "no_credit": "the account has no credit",
+    "no_access": "the key may not use this model, or has expired",
+    "day_used_up": "the account's quota for the day is used up",
+    "no_model": "there is no such model or address, as when an endpoint lacks its /v1",
+    "bad_request": "the provider does not take the request",
+    "rate_limit": "the provider limits the rate of calls",
+    "model_failed": "the model failed",
+    "provider_failed": "the provider fails",
+    "provider_timeout": "the provider gave up on the model",
+}
+ABOUT_ACCOUNT = frozenset({"bad_key", "no_login", "no_credit", "no_access", "day_used_up"})
+"""Codes that blame the key, the credit or the day's quota, so that asking on is vain."""
+ABOUT_REQUEST = frozenset({"bad_request", "no_model"})
+"""Codes that blame the request or its address, so that the same one would fail again."""
+_ACCOUNT_PROBLEMS: dict[FailCode, re.Pattern[str]] = {
+    "bad_key": re.compile(
         r"api.?key.{0,12}(not valid|invalid|expired)|(invalid|incorrect).{0,12}api.?key", re.IGNORECASE
     ),
-    NO_CREDIT: re.compile(
+    "no_credit": re.compile(
         r"credit balance is too low|insufficient.(quota|balance|credit|funds)|credits are depleted|usage limits",
         re.IGNORECASE,
     ),
-    DAY_USED_UP: re.compile(r"per.?day|daily", re.IGNORECASE),
+    "day_used_up": re.compile(r"per.?day|daily", re.IGNORECASE),
 }
 """How providers say that no further question can succeed. They do not agree on a status for that."""
 
@@ -89,7 +99,7 @@ def refusal(
 
     error_code = error_code_of(code, secret)
     is_broken = status >= Status.INTERNAL_SERVER_ERROR
-    otherwise = "the provider fails" if is_broken else BAD_REQUEST
+    otherwise: FailCode = "provider_failed" if is_broken else "bad_request"
     header_wait_s = retry_delay_s(headers or {}, time.time_ns())
     # OpenRouter sends 402 with a delay if the account has credit, but parallel calls have reserved it all.
     meant = Status.TOO_MANY_REQUESTS if status == Status.PAYMENT_REQUIRED and header_wait_s else status
@@ -102,42 +112,34 @@ def refusal(
     if meant == status:
         what = _account_problem(status, f"{error_code} {message} {details}"[:_COMPLAINT_CHARS]) or what
 
-    quote = quotable(message, secret) if status in _QUOTED or is_about_account(what) else ""
-    is_complaint = status in _COMPLAINING and outcome != "refused" and not is_about_account(what)
-    is_temporary = (is_broken or outcome == "throttled") and what not in (BAD_KEY, NO_CREDIT)
+    quote = quotable(message, secret) if status in _QUOTED or what in ABOUT_ACCOUNT else ""
+    is_complaint = status in _COMPLAINING and outcome != "refused" and what not in ABOUT_ACCOUNT
+    is_temporary = (is_broken or outcome == "throttled") and what not in ("bad_key", "no_credit")
     wait_s = header_wait_s or advised_delay_s(str(message)[:_COMPLAINT_CHARS])
     return CallError(
         outcome,
-        f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
+        f"{_WORDING[what]} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
         LOST if may_have_run else FREE,
-        may_retry=is_temporary and not may_have_run and what != DAY_USED_UP,
+        may_retry=is_temporary and not may_have_run and what != "day_used_up",
         retry_after_s=wait_s if is_temporary else 0.0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_complaint else "",
+        code=what,
+        http_status=status,
     )
 
 
 def _cut_off() -> CallError:
-    return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True)
+    return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True, code="cut_off")
 
 
-def _account_problem(status: int, said: str) -> str:
-    """Return which of `_ABOUT_ACCOUNT` an error reports, or an empty string."""
+def _account_problem(status: int, said: str) -> FailCode:
+    """Return which of `_ACCOUNT_PROBLEMS` an error reports, or an empty string."""
     if status >= Status.INTERNAL_SERVER_ERROR:
         return ""
     # A limit on calls says nothing about the key, and no other status means a quota.
-    impossible = BAD_KEY if status == Status.TOO_MANY_REQUESTS else DAY_USED_UP
-    found = (problem for problem, words in _ABOUT_ACCOUNT.items() if problem != impossible and words.search(said))
+    impossible = "bad_key" if status == Status.TOO_MANY_REQUESTS else "day_used_up"
+    found = (problem for problem, words in _ACCOUNT_PROBLEMS.items() if problem != impossible and words.search(said))
     return next(found, "")
-
-
-def is_about_account(detail: str) -> bool:
-    """Return whether the detail of a `refusal` blames the key, the credit or the day's quota, so asking is vain."""
-    return detail.startswith((*_ABOUT_ACCOUNT, NO_ACCESS, NO_LOGIN))
-
-
-def is_about_request(detail: str) -> bool:
-    """Return whether the detail of a `refusal` blames the request or its address, so the same one would fail again."""
-    return detail.startswith((BAD_REQUEST, NO_MODEL))
 
 
 def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:
@@ -166,7 +168,7 @@ def broken_off(error: CallError) -> CallError:
     """Return the error marked as possibly billed, because it came after the model had started to answer."""
     if error.outcome == "unparsable":
         return error
-    return CallError(error.outcome, error.detail, LOST, retry_after_s=error.retry_after_s)
+    return replace(error, reply=LOST, may_retry=False, complaint="", is_cut_off=False)
 
 
 def unanswered(error: object, secret: str) -> CallError:
@@ -193,7 +195,7 @@ def _messages(error: object, depth: int = 0) -> Iterator[str]:
 
 def no_connection() -> CallError:
     """Return the error of a call that never reached the provider. It costs nothing."""
-    return CallError("unavailable", NO_CONNECTION, FREE, may_retry=True)
+    return CallError("unavailable", "no connection to the provider", FREE, may_retry=True, code="no_connection")
 
 
 def timed_out(within_s: float) -> CallError:

@@ -67,7 +67,7 @@ class _Call:
     def respond(self, request: httpx2.Request) -> httpx2.Response:
         if self.error is not None:
             if self.received:  # Google's SDK asks for the rest of a long reply
-                self.error = CallError("unparsable", TOO_LONG)
+                self.error = CallError("unparsable", TOO_LONG, code="cut_off")
             raise self.error
         self.error = unreadable()
         try:
@@ -128,7 +128,7 @@ class LibraryProvider(ABC):
     def _token_limit(self, reply_tokens: int) -> Json:
         """Return the fields that limit a reply. The library drops settings that it takes for unsupported."""
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
         prompt = corrected(rendered, correction)
         system = prompt.system if prompt.symbols else f"{prompt.system}\n\n{FORM}"

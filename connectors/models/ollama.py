@@ -44,7 +44,7 @@ class OllamaChat(ChatCompletions):
         self._root = address.url.rstrip("/").removesuffix(OLLAMA_PATH).removesuffix("/v1")
         return super()._endpoint(address, options | {"base_url": f"{self._root}/v1"})
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
         try:
             with self._votes.attempt() as wording:

@@ -183,7 +183,14 @@ class ChatCompletions(HttpProvider):
         if has_failed and not is_malformed(stop):
             error = refusal_in(first.error, 200, secret=self._secret)
             billed = Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1], charged_usd=charged)
-            raise CallError(error.outcome, error.detail, billed, may_retry=error.may_retry)
+            raise CallError(
+                error.outcome,
+                error.detail,
+                billed,
+                may_retry=error.may_retry,
+                code=error.code,
+                http_status=error.http_status,
+            )
         texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
         details = as_dict(completion.usage).get("prompt_tokens_details")
         refused = bool(first.message.refusal)

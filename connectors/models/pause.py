@@ -17,7 +17,8 @@ class Pause:
         self._first_guess_s = self._guess_s = first_guess_s
         self._lock = Lock()
         self.until = -inf
-        self.reason = ""
+        self.cause = CallError("throttled", "")
+        """The error that began the pause."""
 
     def learn(self, error: CallError | None, now: float) -> None:
         """Update the pause after a call. `error` is None if the call succeeded."""
@@ -26,8 +27,8 @@ class Pause:
                 self._guess_s = self._first_guess_s
             elif error.retry_after_s:
                 self.until = max(self.until, now + error.retry_after_s)
-                self.reason = error.detail
+                self.cause = error
             elif error.outcome == "throttled" and error.may_retry and now >= self.until:  # parallel calls count once
                 self.until = now + self._guess_s
-                self.reason = error.detail
+                self.cause = error
                 self._guess_s = min(2 * self._guess_s, LONGEST_GUESS_S)

@@ -24,7 +24,7 @@ from quorum.schemas.base import Record
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.voters import reserved_fields
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.verdicts import NOTHING
+from quorum.schemas.events.verdicts import NOTHING, FailCode
 from quorum.schemas.fields import as_name
 
 UNKNOWN = -1
@@ -92,6 +92,9 @@ class CallError(Exception):
     """Whether the next request will avoid what the service has objected to."""
     was_asked: bool = True
     """False if no time was left to make the call."""
+    code: FailCode = ""
+    """The case within `outcome`, where the caller acts on it. `detail` is only for people, and for the model."""
+    http_status: int = 0
 
     def __post_init__(self) -> None:
         super().__init__(self.detail)
@@ -104,10 +107,10 @@ class Provider(Protocol):
     def name(self) -> str:
         """Provider's name in events."""
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once and give up after about `within_s` seconds. Raises CallError.
 
-        `correction` explains what was wrong with the previous answer; empty if there was none. `reply_tokens` limits
+        `correction` explains what was wrong with the previous answer; None if there was none. `reply_tokens` limits
         the reply.
         """
 
@@ -129,7 +132,6 @@ REFUSALS = frozenset({"refusal", "content_filter", "content_filtered", "guardrai
 CUTS = frozenset({"max_tokens", "length", "model_length", "model_context_window_exceeded"})
 _MALFORMED_STOP = re.compile(r"malformed_(tool_use|function_call|model_output|response)", re.IGNORECASE)
 """Stop reasons with which Bedrock and Gemini withhold a reply that they cannot parse."""
-MALFORMED = "The reply does not fit the form."
 TOO_LONG = "The reply was cut off at max_reply_tokens: think less, and be shorter."
 
 
@@ -140,7 +142,8 @@ def is_malformed(stop: object) -> bool:
 
 def malformed(reason: str, reply: Reply = LOST) -> CallError:
     """Return the error of an invalid answer that the service has withheld for `reason`. The model has run."""
-    return CallError("unparsable", f"{MALFORMED} {reason}".strip(), reply, may_retry=True)
+    detail = f"The reply does not fit the form. {reason}".strip()
+    return CallError("unparsable", detail, reply, may_retry=True, code="malformed")
 
 
 def billed_reply(
@@ -208,15 +211,16 @@ def reply_of(
         detail = f"The reply called {called}, but must call `{TOOL}` once and nothing else."
     else:
         return replace(reply, arguments=calls[0][1] if calls else text)
-    raise failed("unparsable", detail, may_retry=stop != "model_context_window_exceeded")
+    code: FailCode = "cut_off" if stop in CUTS else ""
+    raise failed("unparsable", detail, may_retry=stop != "model_context_window_exceeded", code=code)
 
 
-def corrected(rendered: Rendered, correction: str) -> Rendered:
+def corrected(rendered: Rendered, correction: CallError | None) -> Rendered:
     """Return the prompt for a second attempt: the same question and what was wrong with the first answer."""
     if not correction:
         return rendered
     return rendered._replace(
-        user=f"{rendered.user}\n\nYou were asked this before, and your answer could not be used. {correction}"
+        user=f"{rendered.user}\n\nYou were asked this before, and your answer could not be used. {correction.detail}"
         " Answer the question anew, in the form that you are given."
     )
 

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from quorum.schemas.base import Record
 from quorum.schemas.codec import encode
-from quorum.schemas.events.verdicts import NOTHING, Action, FailReason, VerdictRequested
+from quorum.schemas.events.verdicts import NOTHING, Action, FailCode, FailReason, VerdictRequested
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 NO_TURN = "its turn did not come"
@@ -35,6 +35,10 @@ class Failure(Record, frozen=True, kw_only=True):
     reason: FailReason
     detail: str = ""
     """Explanation for people. Contains no secret and as little of a model's own text as possible."""
+    code: FailCode = ""
+    """The case within `reason`, for programs; empty if `reason` is all that is known."""
+    http_status: int = 0
+    """Status with which the provider refused the call; 0 if it sent none."""
 
 
 class Answer(Record, frozen=True, kw_only=True):

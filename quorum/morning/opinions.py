@@ -6,8 +6,6 @@ from typing import cast
 
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.connectors.models.http_errors import NO_CONNECTION
-from quorum.connectors.models.provider import TOO_LONG
 from quorum.morning.session import AskSession
 from quorum.morning.standing import Standing
 from quorum.replay.cassette.recorded import Verdict
@@ -87,10 +85,10 @@ def _opinion(book: Book, verdict: Verdict) -> ModelOpinion:
 
 
 def _failure(book: Book, verdict: VerdictFailed) -> str:
-    if verdict.detail == TOO_LONG:
+    if verdict.code == "cut_off":
         return f"its reply was cut off; raise models.{verdict.model}.max_reply_tokens in the book, and ask again"
     model = book.models.get(verdict.model)
-    if verdict.detail == NO_CONNECTION and model and model.endpoint:
+    if verdict.code == "no_connection" and model and model.endpoint:
         return f"there is no connection to {model.endpoint}; check that its server is running"
     return in_words(verdict.reason, verdict.detail)
 

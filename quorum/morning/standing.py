@@ -26,6 +26,7 @@ from quorum.schemas.events.verdicts import (
     VerdictFailed,
     VerdictGiven,
 )
+from quorum.schemas.migrations.verdicts import with_code
 from quorum.schemas.topics import BOOKS, TOPIC_OF
 from quorum.schemas.voter_inputs import INPUTS
 
@@ -110,7 +111,8 @@ def _extras_changed_at(session: AskSession, book: Book) -> int:
 def _with_verdicts(session: AskSession, questions: Sequence[QuestionAsked]) -> Standing:
     ids = {each.question for each in questions}
     later = session.journal[questions[0].seq :] if questions else []
-    return Standing(questions, [x for x in later if isinstance(x, VerdictGiven | VerdictFailed) and x.question in ids])
+    verdicts = [each for each in later if isinstance(each, VerdictGiven | VerdictFailed) and each.question in ids]
+    return Standing(questions, [with_code(each) for each in verdicts])
 
 
 def _facts(prompt: Sequence[PromptPart]) -> list[object]:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import partial
 from hashlib import sha256
+from http import HTTPStatus
 from logging import getLogger
 from math import ceil, inf
 from pathlib import Path
@@ -33,18 +34,18 @@ from quorum.connectors.models import ModelClient, close_clients, own_book_client
 from quorum.connectors.models.agent.session import Replies
 from quorum.connectors.models.agent.tools import Lookup, without_data
 from quorum.connectors.models.budget import CappedBudget
-from quorum.connectors.models.http_errors import DAY_USED_UP, is_about_account, is_about_request
+from quorum.connectors.models.http_errors import ABOUT_ACCOUNT, ABOUT_REQUEST
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Answer
 from quorum.display.output import dollars
 from quorum.replay.cassette.batches import Batches
-from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of, servers_of, with_costs
+from quorum.replay.cassette.gateway import Asked, answered, failed, failed_like, parameters_of, servers_of, with_costs
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
 from quorum.runs.answer_coverage import in_words
 from quorum.runs.cassette import CassetteWriter, RunMark, read_entries
-from quorum.runtime.allowance import NEEDS_CONSENT, THREE_WAYS, NoConsentError
+from quorum.runtime.allowance import THREE_WAYS, NoConsentError
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.checks import check
@@ -103,7 +104,7 @@ class ModelQueue:
         """Number of calls that may be under way now."""
         self.failures = 0
         """Number of consecutive questions that the model has failed."""
-        self.refusal = ""
+        self.refusal: VerdictFailed | None = None
         """Why the budget has stopped an agent. Its later questions fail without starting the program."""
         self._is_hosted = settings.is_hosted
         self._is_agent = settings.kind == "agent"
@@ -153,7 +154,7 @@ class ModelQueue:
                     self.allowed = max(1, min(self.allowed, len(self._is_crowded)))
                     self.left.appendleft(request)
                 elif self._is_agent and isinstance(verdict, VerdictFailed):
-                    self.refusal = verdict.detail
+                    self.refusal = verdict
                 return not was_crowded
             if is_answer(verdict):
                 self._paused_since = inf
@@ -170,7 +171,7 @@ class ModelQueue:
 
     def _queue_again(self, request: VerdictRequested, verdict: Verdict, *, was_crowded: bool) -> bool:
         """Queue a failed question again if that is worth it, and return whether it is. The caller holds the lock."""
-        if isinstance(verdict, VerdictFailed) and is_about_request(verdict.detail):
+        if isinstance(verdict, VerdictFailed) and verdict.code in ABOUT_REQUEST:
             return False
         if self._pause_s() and has_failed(verdict, "unavailable"):
             self.left.appendleft(request)
@@ -329,7 +330,7 @@ class Recording:
         while left and not stopping.is_set():
             refused = self._ask_once(left, show, stopping)
             left = refused if len(refused) < len(left) else []  # calls to other models may have held the budget
-            if refused and not left and any(NEEDS_CONSENT in each.detail for each in self.asked.failed.values()):
+            if refused and not left and any(each.code == "needs_consent" for each in self.asked.failed.values()):
                 raise NoConsentError(
                     f"the next call could cost more than you have agreed to, so the recording has stopped after"
                     f" {dollars(self.paid())}; all answers are kept: for the rest, {THREE_WAYS}"
@@ -377,7 +378,7 @@ class Recording:
         workers = 0
         for model, queue in self._queues.items():
             queue.left = deque(one for one in requests if one.model == model)
-            queue.refusal = ""
+            queue.refusal = None
             for _ in range(min(queue.max_concurrent, len(queue.left))):
                 threading.Thread(target=self._work, args=(queue, results, stopping), daemon=True).start()
                 workers += 1
@@ -410,7 +411,7 @@ class Recording:
         """Ask one model until its queue is empty. An error stops all threads."""
         try:
             while (request := queue.get(stopping)) is not None:
-                verdict = failed(request, "over_budget", 0, queue.refusal) if queue.refusal else self.ask_model(request)
+                verdict = failed_like(queue.refusal, request, 0) if queue.refusal else self.ask_model(request)
                 if queue.ended(request, verdict):
                     results.put((request, verdict))
                 _check_account(verdict)
@@ -497,13 +498,13 @@ class Recording:
 
 def blames_account(verdict: Verdict) -> bool:
     """Return whether a model has failed for its key, its credit or its daily quota, so that asking again is vain."""
-    return isinstance(verdict, VerdictFailed) and verdict.reason == "unavailable" and is_about_account(verdict.detail)
+    return isinstance(verdict, VerdictFailed) and verdict.reason == "unavailable" and verdict.code in ABOUT_ACCOUNT
 
 
 def _check_account(verdict: Verdict) -> None:
     """Raise FailingModelError, in the provider's own words, if the verdict blames the account."""
     if isinstance(verdict, VerdictFailed) and blames_account(verdict):
-        is_quota = verdict.detail.startswith(DAY_USED_UP)
+        is_quota = verdict.code == "day_used_up"
         remedy = "wait a day or change your plan" if is_quota else "check the key and its account"
         raise FailingModelError(
             f"model {verdict.model!r}: {verdict.detail.rstrip('.')}, so the recording has stopped; all answers are"
@@ -517,7 +518,8 @@ def _check_failures(verdict: Verdict, in_a_row: int) -> None:
         return
     if in_a_row >= MAX_FAILURES:
         remedy = _REMEDIES.get(verdict.reason, "try it with `quorum models test`")
-        if verdict.reason == "unavailable" and "(HTTP 4" in verdict.detail:  # the server is up, so waiting cannot help
+        is_server_up = HTTPStatus.BAD_REQUEST <= verdict.http_status < HTTPStatus.INTERNAL_SERVER_ERROR
+        if verdict.reason == "unavailable" and is_server_up:  # waiting cannot help
             remedy = "correct its settings, and try it with `quorum models test`"
         raise FailingModelError(
             f"model {verdict.model!r} failed {MAX_FAILURES} times in a row, so the recording has stopped"

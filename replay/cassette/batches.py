@@ -18,7 +18,6 @@ import msgspec
 
 from quorum.connectors.models import ModelClient
 from quorum.connectors.models.budget import CappedBudget, OverBudgetError
-from quorum.connectors.models.http_errors import NO_CONNECTION
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import FREE, OTHERS, CallError, Reply
 from quorum.connectors.voters import Answer, Failure
@@ -126,7 +125,7 @@ class Batches:
             batch.id = self._provider(batch).submit(batch.name, bodies)
         except CallError as error:
             # After any other error, such as a 500, the batch may exist.
-            was_turned_away = not error.may_retry or error.outcome == "throttled" or error.detail == NO_CONNECTION
+            was_turned_away = not error.may_retry or error.outcome == "throttled" or error.code == "no_connection"
             if error.reply == FREE and was_turned_away:
                 self._close(path, {OTHERS: error})
         else:

@@ -147,7 +147,7 @@ class ReplayGateway:
             return failed(request, "not_recorded", latency_ms)
         if paid := self._asked.failed.get(self.key(request)):
             # Without the parameters, so that a replay of this run's log does not take it for other requests' answer.
-            failure = failed(request, paid.reason, latency_ms, paid.detail)
+            failure = failed_like(paid, request, latency_ms)
             return replace(
                 failure, prompt_tokens=paid.prompt_tokens, reply_tokens=paid.reply_tokens, cost_usd=paid.cost_usd
             )
@@ -173,7 +173,7 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
     reply = answer.said
     at = request.observed_at + latency_ms * NS_PER_MS
     if isinstance(reply, Failure):
-        return with_costs(failed(request, reply.reason, latency_ms, reply.detail), answer)
+        return with_costs(failed_like(reply, request, latency_ms), answer)
     cause, place = request.origin
     given = VerdictGiven(  # in steps: CPython passes more than 15 keywords in a dictionary, which takes far longer
         id=verdict_id(request.id, request.model),
@@ -238,6 +238,12 @@ def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detai
         prompt_sha256=request.prompt_sha256,
         latency_ms=latency_ms,
     )
+
+
+def failed_like(failure: Failure | VerdictFailed, request: VerdictRequested, latency_ms: int) -> VerdictFailed:
+    """Return the verdict that gives a request the same failure: its reason, code, facts and words."""
+    verdict = failed(request, failure.reason, latency_ms, failure.detail)
+    return replace(verdict, code=failure.code, http_status=failure.http_status)
 
 
 def as_answer_to(recorded: Verdict, request: VerdictRequested, prompt_sha256: str = "") -> Verdict:

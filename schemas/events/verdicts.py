@@ -59,6 +59,24 @@ REASON_CHARS = 600
 """Maximum length of a voter's reasons, as others see them."""
 VotedWeights = Annotated[dict[Name, Score], FEW]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
+FailCode = Literal[
+    "",
+    "bad_key",
+    "no_login",
+    "no_credit",
+    "no_access",
+    "day_used_up",
+    "no_model",
+    "bad_request",
+    "rate_limit",
+    "model_failed",
+    "provider_failed",
+    "provider_timeout",
+    "no_connection",
+    "malformed",
+    "cut_off",
+    "needs_consent",
+]
 
 
 class InstructionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="instruction"):
@@ -438,7 +456,11 @@ class VerdictFailed(ModelEvent, frozen=True, kw_only=True):
     """Kind of failure. `not_recorded` means that a backtest had no recorded answer and was not allowed to call the
     model."""
     detail: Note = ""
-    """Details of the failure, such as the provider's error message."""
+    """Details of the failure, such as the provider's error message. They are for people, and may be reworded."""
+    code: FailCode = ""
+    """The case within `reason`, for programs; empty if `reason` is all that is known."""
+    http_status: Count = 0
+    """Status with which the provider refused the call; 0 if it sent none."""
     prompt_sha256: Label = ""
     """Hash of the prompt."""
     parameters_sha256: Label = ""

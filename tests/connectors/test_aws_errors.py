@@ -10,7 +10,7 @@ from quorum.connectors.alerts.transports import DeliveryError, SnsTopic
 from quorum.connectors.aws_errors import CredentialsError, unsent
 from quorum.connectors.keys import aws_secret
 from quorum.connectors.models.comprehend import Comprehend
-from quorum.connectors.models.http_errors import is_about_account
+from quorum.connectors.models.http_errors import ABOUT_ACCOUNT
 from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.store.s3 import S3Store
 from quorum.connectors.voters.protocol import Failure
@@ -55,7 +55,7 @@ def ask_bedrock(server: Server) -> None:
     answer = Desk(settings_of(ConverseWire(), server)).ask()
     assert isinstance(answer.said, Failure)
     assert answer.cost_usd == 0
-    assert is_about_account(answer.said.detail)
+    assert answer.said.code in ABOUT_ACCOUNT
     raise QuorumError(answer.said.detail)
 
 

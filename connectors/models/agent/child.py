@@ -42,6 +42,8 @@ def _vote(folder: Path) -> None:
     except BaseException as error:  # noqa: BLE001 - the user's code may raise anything
         lines = [f", line {each.lineno}" for each in traceback.extract_tb(error.__traceback__) if each.filename == file]
         (folder / "error").write_bytes(f"{file}{''.join(lines[-1:])}: {type(error).__name__}: {error}".encode())
+        if isinstance(error, ModuleNotFoundError):
+            (folder / "lacks-module").touch()
 
 
 def _end_with_parent() -> None:

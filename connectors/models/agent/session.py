@@ -235,7 +235,7 @@ class ToolSession:
             try:
                 call = client.chat(self.request, chat, step, attempt, self.until)
             except OverBudgetError as over:
-                self.failures["budget"] = Failure(reason="over_budget", detail=str(over))
+                self.failures["budget"] = failure_of(over)
                 self._record(step.number, chat.model, step.sent, f"refused: {over}")
                 raise StepError(HTTPStatus.PAYMENT_REQUIRED, "the call could exceed the budget") from None
             self._calls.append(call)

@@ -125,7 +125,8 @@ class ProgramVoter(SteppingVoter):
             failure = self._run(session, home, found)
             text = _read(Path(home, "answer"))
             error = _read(Path(home, "error"))
-        if "ModuleNotFoundError" in error and not names_environment(code.source):
+            lacks_module = Path(home, "lacks-module").exists()
+        if lacks_module and not names_environment(code.source):
             error += "; list its packages in a block `# /// script`, or name its Python in a first line `#!PATH`"
         if failure or not text:
             return failure or no_opinion("unavailable", quotable(error) or f"{code.file} ended without an answer")

@@ -4,7 +4,7 @@ Counts are complete; lists stop at `LISTED`.
 """
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from itertools import islice
 from statistics import fmean
@@ -131,6 +131,8 @@ class Decisions:
         self.breakers: list[decisions.BreakerTripped | decisions.BreakerReset] = []
         self._confidences: dict[str, Column[float]] = defaultdict(lambda: Column("d"))
         self._latency_ms: dict[str, int] = defaultdict(int)
+        self._failure_reasons: dict[str, str] = {}
+        """By the id of the failure, until its vote has ended."""
 
     def complete(self, measured: Mapping[str, Calibration]) -> Decisions:
         """Fill in the means after the last event, and return itself. `measured` has the calibrations, by model."""
@@ -157,6 +159,7 @@ class Decisions:
             return
         self.models[event.model].cost_usd += event.cost_usd
         _count(self.models[event.model].failed, event.reason)
+        self._failure_reasons[event.id] = event.reason
 
     def on_verdict_given(self, event: VerdictGiven) -> None:
         if event.question.startswith(ASKED_LATER):
@@ -182,13 +185,20 @@ class Decisions:
         _count(self.questions.consensus, event.action if event.weights is None else "weights")
         _count(self.questions.backed, *(vote.model for vote in event.votes if vote.action == event.action != "HOLD"))
         self.questions.fallbacks += event.fallback
+        self._forget_failures(event.votes)
 
     def on_consensus_failed(self, event: decisions.ConsensusFailed) -> None:
         _count(self.questions.none, event.reason)
         sideless = [vote for vote in event.votes if not takes_side(vote) and event.reason != "superseded"]
         # A vote may close on the first such answers. Models that it did not wait for are then not counted.
         for vote in [vote for vote in sideless if vote.verdict] or sideless:
-            _count(self.questions.silent.setdefault(vote.model, {}), vote.failure.partition(":")[0] or ABSTAINED)
+            reason = self._failure_reasons.get(vote.verdict) or vote.failure or ABSTAINED
+            _count(self.questions.silent.setdefault(vote.model, {}), reason)
+        self._forget_failures(event.votes)
+
+    def _forget_failures(self, votes: Iterable[decisions.Vote]) -> None:
+        for vote in votes:
+            self._failure_reasons.pop(vote.verdict, None)
 
     def on_question_screened(self, event: decisions.QuestionScreened) -> None:
         self.questions.screened += 1

@@ -90,30 +90,42 @@ def _why_no_signal(book: Book, questions: QuestionRecord) -> tuple[str, str]:
         return f"{held:,} of {held + ended:,} questions ended in HOLD", "check consensus.min_confidence"
     silent = why_silent(book, questions)
     remedy = "lower consensus.agree or ask other models" if book.consensus.agree > 1 else "ask other models"
-    if "no text to read" in silent:
+    if any(_lacks_text(book, model, reason) for model, reason in _usually_silent(questions).items()):
         remedy = "import tweets or news for text.keys, or ask models that read prices"
     return f"{ended:,} questions ended without a signal{f' because {silent}' if silent else ''}", remedy
 
 
 def why_silent(book: Book, questions: QuestionRecord) -> str:
     """Return which voters took no side in most questions without a signal, and why; empty if there are none."""
-    ended = sum(questions.none.values())
     reasons: dict[str, list[str]] = {}
-    for model, counts in questions.silent.items():
-        reason, count = max(counts.items(), key=lambda item: item[1])
-        if 2 * count > ended:
-            reasons.setdefault(_silence(book, model, reason), []).append(model)
+    for model, reason in _usually_silent(questions).items():
+        reasons.setdefault(_silence(book, model, reason), []).append(model)
     asked = len(book.analysts.models)
     return " and ".join(
         f"{len(models)} of {asked} voters ({', '.join(models)}) {why}" for why, models in reasons.items()
     )
 
 
+def _usually_silent(questions: QuestionRecord) -> dict[str, str]:
+    """Return the reason of each voter that took no side, for that one reason, in most questions without a signal."""
+    ended = sum(questions.none.values())
+    reasons = {}
+    for model, counts in questions.silent.items():
+        reason, count = max(counts.items(), key=lambda item: item[1])
+        if 2 * count > ended:
+            reasons[model] = reason
+    return reasons
+
+
 def _silence(book: Book, model: str, reason: str) -> str:
     if reason != ABSTAINED:
         return f"gave no answer ({reason.replace('_', ' ')})"
+    return "had no text to read" if _lacks_text(book, model, reason) else "had no opinion"
+
+
+def _lacks_text(book: Book, model: str, reason: str) -> bool:
     kind = book.models[model].kind if model in book.models else ""
-    return "had no text to read" if isinstance(VOTERS.get(kind), TextVoter) else "had no opinion"
+    return reason == ABSTAINED and isinstance(VOTERS.get(kind), TextVoter)
 
 
 def cautions(book: Book, archive: Archive, *, has_record: bool, has_past: bool = False) -> Iterator[str]:

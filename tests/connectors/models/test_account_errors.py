@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from quorum.connectors.models.http_errors import is_about_account, refusal_in
+from quorum.connectors.models.http_errors import ABOUT_ACCOUNT, refusal_in
 
 GOOGLE_QUOTA = "You exceeded your current quota, please check your plan and billing details."
 
@@ -32,7 +32,7 @@ def google(quota: str) -> dict[str, Any]:
 )
 def test_an_error_about_the_account_is_quoted_and_not_retried(status: int, error: dict[str, Any], stops: bool) -> None:
     refused = refusal_in({"error": error}, status)
-    assert is_about_account(refused.detail) == stops
+    assert (refused.code in ABOUT_ACCOUNT) == stops
     if stops:
         assert (error["message"] in refused.detail, refused.may_retry) == (True, False)
 
@@ -41,4 +41,4 @@ def test_credit_that_parallel_calls_have_reserved_is_waited_for() -> None:
     error = {"code": 402, "message": "Insufficient credits for the requests in flight."}
     refused = refusal_in({"error": error}, 402, {"retry-after": "7"})
     assert (refused.outcome, refused.may_retry, refused.retry_after_s) == ("throttled", True, 7)
-    assert not is_about_account(refused.detail)
+    assert refused.code not in ABOUT_ACCOUNT

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.comprehend import Comprehend, ComprehendVoter, cost, readable
-from quorum.connectors.models.http_errors import is_about_account
+from quorum.connectors.models.http_errors import ABOUT_ACCOUNT
 from quorum.connectors.models.provider import CallError
 from quorum.replay.cassette.ask_models import Recording
 from quorum.replay.cassette.find_questions import estimate_of
@@ -139,7 +139,7 @@ def test_an_error_about_the_account_is_recognized_despite_its_status(server: Ser
     server.plays([failed(400, code)])
     with pytest.raises(CallError) as caught:
         Comprehend().scores(["one"], PATIENCE_S)
-    assert is_about_account(caught.value.detail)
+    assert caught.value.code in ABOUT_ACCOUNT
 
 
 def test_rejects_an_invalid_endpoint_url(monkeypatch: pytest.MonkeyPatch) -> None:

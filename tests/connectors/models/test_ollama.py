@@ -42,7 +42,7 @@ class Ollama:
 
     def vote(self, reply_tokens: int, **settings: object) -> Reply:
         provider = provider_of(settings_of(f"ollama:qwen3:8b@{self.url}/v1", **settings), 600)
-        return provider.call(Rendered("Vote.", CANDLES), "", 600, reply_tokens)
+        return provider.call(Rendered("Vote.", CANDLES), None, 600, reply_tokens)
 
 
 @pytest.fixture

@@ -30,7 +30,7 @@ def server() -> Iterator[Server]:
 
 def sent(wire: Wire, server: Server, **settings: Any) -> Request:
     server.plays([wire.votes(GOOD)])
-    provider_of(settings_of(wire, server, **settings), 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings_of(wire, server, **settings), 3.0).call(render(question()), None, 3.0, 300)
     [request] = server.requests
     assert request.path == wire.path
     return request
@@ -91,7 +91,7 @@ def test_bedrock_requests_force_the_vote_tool(server: Server) -> None:
 def test_bedrock_sends_the_effort_as_the_model_takes_it(model_id: str, fields: dict[str, Any], server: Server) -> None:
     server.plays([BEDROCK.votes(GOOD)])
     settings = settings_of(BEDROCK, server, model_id=model_id, reasoning_effort="high", extra_body={"top_k": 5})
-    provider_of(settings, 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings, 3.0).call(render(question()), None, 3.0, 300)
     assert server.requests[0].body["additionalModelRequestFields"] == fields | {"top_k": 5}
 
 
@@ -115,7 +115,7 @@ def test_bedrock_uses_the_strictest_tool_choice_that_a_model_supports(
     model_id: str, choice: object, server: Server
 ) -> None:
     server.plays([BEDROCK.votes(GOOD)])
-    provider_of(settings_of(BEDROCK, server, model_id=model_id), 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings_of(BEDROCK, server, model_id=model_id), 3.0).call(render(question()), None, 3.0, 300)
     assert server.requests[0].body["toolConfig"]["toolChoice"] == choice
 
 
@@ -142,7 +142,7 @@ def test_an_endpoint_without_a_bound_key_is_sent_no_key(
     settings = settings_of(wire, server)
     monkeypatch.setenv("QUORUM_KEYS", "")
     server.plays([wire.votes(GOOD)])
-    provider_of(settings, 3.0).call(render(question()), "", 3.0, 300)
+    provider_of(settings, 3.0).call(render(question()), None, 3.0, 300)
     assert KEY not in str(server.requests[-1].headers)
 
 
@@ -171,7 +171,7 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
     message = f"`temperature` is deprecated for this model; you sent {KEY}."
     server.plays([made({"error": {"message": message, "code": "unsupported_parameter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), None, 3.0, 300)
     assert refused.value.detail == (
         "the provider does not take the request (HTTP 400, unsupported_parameter):"
         " `temperature` is deprecated for this model; you sent (hidden)."
@@ -181,20 +181,20 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
 def test_an_http_404_message_is_quoted_in_full(server: Server) -> None:
     server.plays([made({"object": "error", "message": "none of the models is `x`", "code": 404}, 404)])
     with pytest.raises(CallError, match=r"no such model or address.* \(HTTP 404\): none of the models is `x`"):
-        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), None, 3.0, 300)
 
 
 def test_an_exhausted_quota_is_not_retried(server: Server) -> None:
     server.plays([made({"error": {"message": "You exceeded your quota.", "code": "insufficient_quota"}}, 429)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), None, 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry) == ("throttled", False)
 
 
 def test_a_prompt_blocked_by_a_content_filter_is_refused_and_paid(server: Server) -> None:
     server.plays([made({"error": {"message": "Filtered.", "code": "content_filter"}}, 400)])
     with pytest.raises(CallError) as refused:
-        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
+        provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), None, 3.0, 300)
     assert (refused.value.outcome, refused.value.may_retry, refused.value.reply) == ("refused", False, LOST)
 
 
@@ -203,7 +203,7 @@ def test_implausible_token_usage_counts_as_unknown(server: Server) -> None:
     for usage in usages:
         body = {"choices": [{"message": {"content": GOOD}, "finish_reason": "stop"}], "usage": usage}
         server.plays([made(body)])
-        reply = provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
+        reply = provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), None, 3.0, 300)
         assert (reply.prompt_tokens, reply.reply_tokens) == (-1, -1)
 
 

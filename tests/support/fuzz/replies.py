@@ -168,7 +168,7 @@ class Services:
     def call(self, case: Case) -> Reply:
         """Call the service of a case. Raises what its provider raises."""
         self._reply = case.response
-        return self._providers[case.wire.kind, case.secret].call(Rendered("system", "user"), "", 5.0, 1024)
+        return self._providers[case.wire.kind, case.secret].call(Rendered("system", "user"), None, 5.0, 1024)
 
 
 class _Raw(BytesIO):

@@ -174,7 +174,7 @@ class Provider:
         self._errors = errors
         self.paid_at: list[int] = []
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
+    def call(self, rendered: Rendered, correction: object, within_s: float, reply_tokens: int) -> Reply:
         kernel = self._kernel
         rng = self._kernel.rng
         symptom = self._errors.draw("model errors", "model hangs", "model throttles", "model talks nonsense")

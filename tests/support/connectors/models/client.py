@@ -5,7 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import Reply
+from quorum.connectors.models.provider import CallError, Reply
 from quorum.schemas.book.book import ModelSettings
 from tests.support.connectors.models.asking import PRICES
 from tests.support.connectors.models.faults import GOOD
@@ -24,8 +24,8 @@ class Stub:
         self.script = script
         self.corrections: list[str] = []
 
-    def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
-        self.corrections.append(correction)
+    def call(self, rendered: Rendered, correction: CallError | None, within_s: float, reply_tokens: int) -> Reply:
+        self.corrections.append(correction.detail if correction else "")
         act = self.script[min(len(self.corrections), len(self.script)) - 1]
         if isinstance(act, Exception):
             raise act

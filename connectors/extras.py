@@ -8,8 +8,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from quorum.schemas.errors import QuorumError
+
 DISTRIBUTION = "quorum-trading"
-_MISSING = " is not installed"
 _MODULES = {
     "live": "aiohttp alpaca apprise ccxt feedparser ib_async prometheus_client requests telegram tenacity"
     " watchfiles yfinance",
@@ -24,20 +25,26 @@ EXTRA_OF = {module: extra for extra, modules in _MODULES.items() for module in m
 
 
 def not_installed(module: str, extra: str = "") -> str:
-    """Return the error for a missing module, with the command that installs it.
+    """Return the sentence for a missing module, with the command that installs it. See `command_for`."""
+    return f"{module} is not installed; run {command_for(module, extra)}"
+
+
+def missing_package[E: QuorumError](kind: type[E], module: str, extra: str = "", before: str = "") -> E:
+    """Return the error for a missing module. Its fact `install` is the command. `before` begins its sentence."""
+    problem = f"{before}{module} is not installed"
+    install = command_for(module, extra)
+    return kind(f"{problem}; run {install}", code="not_installed", module=module, problem=problem, install=install)
+
+
+def command_for(module: str, extra: str = "") -> str:
+    """Return the command that installs a missing module.
 
     `extra` names the extra to install, or several with commas. The default is the module's own extra or, if it has
     none, the package of that name.
     """
     extra = extra or EXTRA_OF.get(module, "")
     arguments = _from_origin(extra) if extra else [module]
-    return f"{module}{_MISSING}; run {install_command(*arguments)}"
-
-
-def split_off_installation(message: str) -> tuple[str, str]:
-    """Return a message without the command that `not_installed` has put at its end, and that command or ""."""
-    problem, found, command = message.partition(f"{_MISSING}; run ")
-    return (problem + _MISSING, command) if found else (message, "")
+    return install_command(*arguments)
 
 
 def install_command(*arguments: str) -> str:

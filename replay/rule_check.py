@@ -23,12 +23,12 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
-from quorum.schemas.errors import ArchiveError, BookError, DivergedError, QuorumError
+from quorum.schemas.errors import ArchiveError, BookError, DivergedError, QuorumError, causes
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.strategies.confined_process import TOO_SLOW, bounded
+from quorum.strategies.confined_process import TooSlowError, bounded
 from quorum.strategies.host.columns import ColumnsCaller
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.host import CodeHost
@@ -162,7 +162,8 @@ def _columns_of(run: Backtest) -> ColumnsCaller | None:
 def _failure(error: Exception) -> QuorumError:
     """Return the error for a function that failed: a file that exceeds a limit is bad input, whatever the data."""
     reason = ": ".join([*(note.removesuffix(".") for note in getattr(error, "__notes__", ())[-1:]), described(error)])
-    return BookError(reason) if TOO_SLOW in reason or isinstance(error, MemoryError) else DivergedError(reason)
+    is_too_slow = any(isinstance(cause, TooSlowError) for cause in causes(error))
+    return BookError(reason) if is_too_slow or isinstance(error, MemoryError) else DivergedError(reason)
 
 
 def _altered(market: Frame, cut: int) -> Frame:

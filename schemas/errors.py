@@ -25,7 +25,8 @@ QuorumError
 """
 
 import re
-from typing import Any, Literal
+from collections.abc import Iterator
+from typing import Any, Literal, Self
 
 from quorum.schemas.logins import without_logins
 
@@ -39,6 +40,7 @@ class QuorumError(Exception):
 
     code = "error"
     exit_code = 2
+    _without_path = ""
 
     def __init_subclass__(cls) -> None:
         """Name the default code after the class: that of `NotFoundError` is "not_found"."""
@@ -54,6 +56,38 @@ class QuorumError(Exception):
     def __str__(self) -> str:
         """Return the message without the login of any URL, because many messages quote what the user wrote."""
         return without_logins(super().__str__())
+
+    @property
+    def problem(self) -> str:
+        """What is wrong, without the place and the remedy if the error states them apart, for another front end."""
+        return without_logins(self.facts.get("problem", "")) or self.without_path
+
+    @property
+    def without_path(self) -> str:
+        """The message without the file that `in_file` has named."""
+        return self._without_path or str(self)
+
+    def reworded(self, message: str, **facts: object) -> Self:
+        """Give the error another message and further facts, and return it. Its class and its code stay."""
+        self.args = (message,)
+        self._without_path = ""
+        self.facts |= facts
+        return self
+
+    def in_file(self, path: object) -> Self:
+        """Begin the message with the file that the error is about, unless it does already, and return the error."""
+        if self.facts.get("path") != str(path):
+            message = str(self)
+            self.reworded(f"{path}: {message}", path=str(path))
+            self._without_path = message
+        return self
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error, and then each one during whose handling the last was raised."""
+    while error is not None:
+        yield error
+        error = error.__context__
 
 
 class RefusedError(QuorumError, ValueError):
@@ -76,7 +110,12 @@ def _quotable(text: str, limit: int) -> str:
 
 
 class BookError(QuorumError):
-    """A book is invalid. The message names the field."""
+    """A book is invalid. The message names the field, and so does the fact `setting` where it is known."""
+
+    @classmethod
+    def at(cls, setting: str, problem: str, *, code: str = "") -> Self:
+        """Return the error about one setting, which is given as a dotted path."""
+        return cls(f"{problem}, at `{setting}`", code=code, setting=setting, problem=problem)
 
 
 class IdleSettingError(BookError):
@@ -218,11 +257,14 @@ class FileAccess:
     """A context manager that turns an OSError into an error that names the file, by default an ArchiveError."""
 
     def __init__(self, place: object, done: Literal["read", "written"], kind: type[QuorumError] = ArchiveError) -> None:
-        self._failure = f"{place}: cannot be {done}"
+        self._place = place
+        self._done = done
         self._kind = kind
 
     def __enter__(self) -> None: ...
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if isinstance(error, OSError):
-            raise self._kind(f"{self._failure}: {error.strerror or error}") from None
+            message = f"cannot be {self._done}: {error.strerror or error}"
+            code = "unreadable" if self._done == "read" else "unwritable"
+            raise self._kind(message, code=code).in_file(self._place) from None

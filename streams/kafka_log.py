@@ -102,7 +102,7 @@ class KafkaLog(EventLog):
         try:
             bounds = bounds_of(self.kafka, [(JOURNAL, partition_of(command.key)), (DEAD_LETTERS, 0)])
         except KafkaError as error:
-            raise KafkaError(f"{NOT_SENT}; try again: {error}") from None
+            raise KafkaError(f"the command was not sent; try again: {error}", code=NOT_SENT) from None
         ends = {partition_id: end for partition_id, (_, end) in bounds.items()}
 
         # From here on, the command may take effect despite an error, so its outcome is then unknown.

@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import missing_package
 from quorum.runtime.environment import is_job
 from quorum.schemas.errors import QuorumError
 
@@ -48,7 +48,7 @@ def embedder(name: str) -> Embed:
             return _titan()
         model = MiniLM()
     except ModuleNotFoundError as error:
-        raise QuorumError(not_installed(str(error.name), "models" if name == "titan" else "local")) from None
+        raise missing_package(QuorumError, str(error.name), "models" if name == "titan" else "local") from None
     return lambda text: model.encode([model.ids(text)])[0]
 
 

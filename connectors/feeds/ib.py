@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from pkgutil import resolve_name
 from typing import Any
 
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import missing_package, not_installed
 from quorum.connectors.feeds.bar_feed import BarPublisher
 from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, together
 from quorum.connectors.feeds.corporate_actions import ActionGate
@@ -45,7 +45,7 @@ class InteractiveBrokers:
         try:
             import ib_async  # noqa: PLC0415 - an optional dependency
         except ImportError:
-            raise FeedError(f"feed {name}: {not_installed('ib_async')}") from None
+            raise missing_package(FeedError, "ib_async", before=f"feed {name}: ") from None
         if settings.interval not in BAR_SIZES:
             raise FeedError(
                 f"feed {name}: IB has no bars of {settings.interval}; set interval to one of {', '.join(BAR_SIZES)}"

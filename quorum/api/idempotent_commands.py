@@ -110,8 +110,10 @@ class Commander:
         try:
             return await asyncio.wrap_future(self._threads.submit(work))
         except event_log.errors as error:
-            if str(error).startswith(NOT_SENT):
+            if isinstance(error, QuorumError) and error.code == NOT_SENT:
                 raise
-            raise LogError(f"{error}; if the command reached the log, it will still take effect") from None
+            raise LogError(
+                f"{error}; if the command reached the log, it will still take effect", code="maybe_sent"
+            ) from None
         finally:
             self._waiting["operate" in caller.scopes] -= 1

@@ -194,7 +194,8 @@ class ServedBooks:
         try:
             return loading.result() if loading.done() else await asyncio.shield(loading)
         except QuorumError as error:
-            raise ArchiveError(str(error).replace(str(source.folder), id)) from None
+            message = str(error).replace(str(source.folder), id)
+            raise ArchiveError(message, code=error.code, **error.facts) from None
 
     async def until(self, is_done: Callable[[], object], timeout_s: float) -> bool:
         """Wait for a condition, checking it whenever a live book changes. Return whether it came true."""

@@ -106,7 +106,7 @@ def missing_definitions(data: dict[str, Any], path: Path) -> Iterator[str]:
     bare = [each.get("id") for each in _entries(data) if _is_open(each) and "lot_size" not in each]
     if bare and archive and not archive.startswith(S3_PREFIX) and not Path(archive).exists():
         yield (
-            f"warning: {archive} does not exist, so {bare[0]} has no definition, and only the settings in {path} apply;"
+            f"{archive} does not exist, so {bare[0]} has no definition, and only the settings in {path} apply;"
             " correct `archive`, or write the book with `quorum new --full`"
         )
 

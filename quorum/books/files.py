@@ -99,7 +99,7 @@ def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_c
         listed = with_definitions(with_universe(data, path.parent), path.parent)
         return without_places(parse_book(with_calendars(listed)), data)
     except BookError as error:
-        raise type(error)(f"{path}: {explained(str(error), settings)}") from None
+        raise explained(error, settings).in_file(path) from None
 
 
 def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:
@@ -210,7 +210,9 @@ def _weights_of(named: object, path: Path, setting: str) -> object:
         case {"path": str(file), "sha256": pinned} if not Path(file).is_absolute():
             found = read_weights(path.parent / file)
             if found.sha256 != pinned:
-                raise BookError(f"{path}: {setting}: {file} does not match the sha256 in the book; restore the file")
+                raise BookError(f"{setting}: {file} does not match the sha256 in the book; restore the file").in_file(
+                    path
+                )
             return found
     return named
 
@@ -227,7 +229,7 @@ def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
     files = [file.name for file in path.parent.glob("*.py")]
     close = get_close_matches(str(name), [*files, *BUILT_IN, *library()], n=1)
     guess = f"; did you mean {close[0]}?" if close else ""
-    raise BookError(f"{path}: strategy.rule must name a .py file, or a rule from `quorum strategy list`{guess}")
+    raise BookError(f"strategy.rule must name a .py file, or a rule from `quorum strategy list`{guess}").in_file(path)
 
 
 def _code_of(reference: object, book: Path, setting: str, read: ReadCode) -> Code:

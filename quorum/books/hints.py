@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from decimal import Decimal
 from difflib import get_close_matches
+from itertools import islice
 from typing import Any, get_args, get_origin
 from unicodedata import normalize
 
@@ -12,6 +13,7 @@ from msgspec.structs import FieldInfo, fields
 
 from quorum.books.overrides import setting_paths
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
 
 _OTHER_NAMES = {
     "exits.stop_pct": "stop stop_loss stoploss stop_loss_pct sl sl_stop",
@@ -80,31 +82,39 @@ _MS_IN = {"ms": 1, "s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "hour
 _WRITTEN = re.compile(
     r"[$€£]?(?P<number>-?\d{1,3}(?:[, ']\d{3})+|-?\d{1,15}(?:\.\d{1,9})?(?:e[+-]?\d)?) ?(?P<unit>%|[a-z]*)"
 )
+_ESCAPED = re.compile("[\\a\\b\\t\\n\\v\\f\\r]")
+"""What YAML makes of a backslash and a letter in double quotation marks, as in a path of Windows."""
 _DECIMAL_COMMA = re.compile(r"^(-?\d+),(\d\d?)(?![\d,])")
 
 
-def explained(refusal: str, settings: dict[str, Any]) -> str:
+def explained(error: BookError, settings: dict[str, Any]) -> BookError:
     """Return a validation error in the words of a BOOK.yaml, with the setting or the value that was probably meant."""
-    found = re.search(r", at `(.+?)`", refusal)
-    place = found[1] if found else ""
-    inner = _inside(Book, place)
+    facts = error.facts
+    place = facts.get("setting", "")
+    sentence = ""
 
-    if unknown := re.search(r"unknown field `([^.`]+)`", refusal):
-        known = [name for kind in inner for name in _settings_of(kind)]
-        return _unknown_setting(place, unknown[1], known)
-    if missing := re.search(r"missing required field `(.+?)`", refusal):
-        return f"{place}.{missing[1]} is missing" if place else f"{missing[1]} is missing"
-    if wrong := re.match(r"Invalid enum value (.+), at `", refusal):
-        return f"{place} cannot be {wrong[1]}; use one of {', '.join(map(str, inner))}"
-    if re.match(r"Invalid decimal string|Expected `(int|float|decimal)( \| null)?`, got `str`", refusal):
-        return _no_number(place, settings) or refusal
-    if wrong := re.match(r"Expected `(\w+)[^`]*`, got `(\w+)`, at `", refusal):
-        return _wrong_form(place, wrong[1], wrong[2]) or refusal
-    if limit := re.match(r"Expected `array` of length <= (\d+)", refusal):
-        refusal = f"{place} may have at most {int(limit[1]):,} entries; list fewer"
-    if re.match(r"holds U\+000[7-9A-D]", refusal):
-        refusal += "; if that is a backslash in double quotation marks, use single ones"
-    return _pattern_in_words(refusal) or refusal
+    match error.code:
+        case "unknown_field" if "." not in facts["name"]:
+            return _unknown_setting(error, place, facts["name"])
+        case "missing_field":
+            place = _joined(place, facts["name"])
+            sentence = f"{place} is missing"
+        case "invalid_choice":
+            sentence = f"{place} cannot be {facts['given']}; use one of {', '.join(map(str, _inside(Book, place)))}"
+        case "not_a_number":
+            for path, text in islice(_texts_at(settings, _steps(place), ""), 1):
+                place = path
+                sentence = _no_number(path, text)
+        case "wrong_type" if place and not facts["is_name"]:
+            sentence = _wrong_form(place, facts["expected"], facts["found"])
+        case "too_many":
+            sentence = f"{place} may have at most {int(facts['limit']):,} entries; list fewer"
+        case "wrong_pattern":
+            sentence = _pattern_in_words(place, facts["pattern"], is_name=facts["is_name"])
+        case "out_of_bounds" if any(_ESCAPED.search(text) for _, text in _texts_at(settings, _steps(place), "")):
+            sentence = f"{error}; if that is a backslash in double quotation marks, use single ones"
+
+    return error.reworded(sentence, setting=place, problem=sentence) if sentence else error
 
 
 def setting_meant(path: str) -> str:
@@ -119,22 +129,41 @@ def with_unit(setting: str) -> str:
     return f"{setting}, in {unit}" if unit else setting
 
 
-def _pattern_in_words(refusal: str) -> str:
+def _joined(section: str, name: str) -> str:
+    return f"{section}.{name}" if section else name
+
+
+def _pattern_in_words(place: str, pattern: str, *, is_name: bool) -> str:
     """Return the error for a text that does not match its regular expression, if that has a description."""
-    if wrong := re.search(r"matching regex (.+), at (a name in )?`(.+)`", refusal):
-        for form in _inside(Book, wrong[3]):
-            if isinstance(form, Meta) and repr(form.pattern) == wrong[1] and form.description:
-                return f"{wrong[2] or ''}{wrong[3]} must be {form.description}"
+    for form in _inside(Book, place):
+        if isinstance(form, Meta) and repr(form.pattern) == pattern and form.description:
+            return f"{'a name in ' if is_name else ''}{place} must be {form.description}"
     return ""
 
 
-def _unknown_setting(place: str, name: str, known: list[str]) -> str:
-    path = f"{place}.{name}" if place else name
-    if meant := setting_meant(path):
-        return f"{path} is not a setting; did you mean {with_unit(meant)}?"
+def _unknown_setting(error: BookError, place: str, name: str) -> BookError:
+    """Return the error for a name that is no setting. Its fact `meant` has the settings that it suggests."""
+    path = _joined(place, name)
+    meant = []
+    if known_as := setting_meant(path):
+        meant = [known_as]
+        advice = f"did you mean {with_unit(known_as)}?"
+    elif name in _ADVICE_ON:
+        advice = _ADVICE_ON[name]
+    elif meant := _similar_settings(place, name):
+        advice = f"did you mean {' or '.join(meant)}?"
+    elif place in ("", "strategy"):
+        advice = f"if it is a parameter of your rule, write strategy.with.{name}"
+    else:
+        advice = "docs/reference/settings.md lists them"
 
-    if name in _ADVICE_ON:
-        return f"{path} is not a setting; {_ADVICE_ON[name]}"
+    sentence = f"{path} is not a setting; {advice}"
+    return error.reworded(sentence, setting=path, problem=sentence, meant=meant)
+
+
+def _similar_settings(place: str, name: str) -> list[str]:
+    """Return the settings that a name may stand for: by their names in the section `place`, or else by their paths."""
+    known = [each for kind in _inside(Book, place) for each in _settings_of(kind)]
 
     # The name may be right but in another section, or lack its unit.
     endings = (f".{name}", *(f".{name}_{unit}" for unit in _UNITS))
@@ -142,12 +171,7 @@ def _unknown_setting(place: str, name: str, known: list[str]) -> str:
     here = [each.rpartition(".")[2] for each in elsewhere if each.rpartition(".")[0] == place]
     close = here or (elsewhere if len(elsewhere) <= _MOST_SUGGESTIONS else [])
     close = close or get_close_matches(name.lower(), known, n=1, cutoff=0.7)
-    close = close or [each for each in known if each[:_STEM] == name[:_STEM]][:_MOST_SUGGESTIONS]
-    if close:
-        return f"{path} is not a setting; did you mean {' or '.join(close)}?"
-    if place in ("", "strategy"):
-        return f"{path} is not a setting; if it is a parameter of your rule, write strategy.with.{name}"
-    return f"{path} is not a setting; docs/reference/settings.md lists them"
+    return close or [each for each in known if each[:_STEM] == name[:_STEM]][:_MOST_SUGGESTIONS]
 
 
 def _wrong_form(place: str, expected: str, found: str) -> str:
@@ -183,24 +207,26 @@ def _example(place: str, expected: str) -> str:
     return f"{{NAME: {section}}}" if is_by_name else section
 
 
-def _no_number(place: str, settings: dict[str, Any]) -> str:
-    """Return the error for a text in place of a number, or an empty string if the text cannot be found.
+def _no_number(path: str, text: str) -> str:
+    """Return the error for a text in place of a number.
 
     The text is quoted only if it looks like a number, because anything else may be a secret on the wrong line.
     """
-    for path, text in _texts_at(settings, re.findall(r"\[\.\.\.\]|[^.\[\]]+", place), ""):
-        ending = path.rpartition("_")[2]
-        wanted = f"{path} must be a plain number" + (f", in {_UNITS[ending]}" if ending in _UNITS else "")
-        if re.fullmatch(r"-?(0|[1-9]\d{0,14})(\.\d{1,15})?", text):
-            return f'{wanted}; remove the quotation marks from "{text}"'
-        if (meant := _number_meant(text, ending)) is not None:
-            return f"{wanted}; write {meant.normalize():f} instead of {text}"
-        if re.fullmatch(r"[\d.]+(-|\.\.| to | )[\d. ]+|[\w.]*[(\[{][\d.]+.*", text):
-            return f"{wanted}; a sweep takes a range as FIRST:LAST:STEP, or a list as A,B,C"
-        if re.fullmatch(r"\W{0,2}\d[\d\W]{0,20}", text):
-            return f"{wanted}; write only digits and a decimal point instead of {text}"
-        return wanted
-    return ""
+    ending = path.rpartition("_")[2]
+    wanted = f"{path} must be a plain number" + (f", in {_UNITS[ending]}" if ending in _UNITS else "")
+    if re.fullmatch(r"-?(0|[1-9]\d{0,14})(\.\d{1,15})?", text):
+        return f'{wanted}; remove the quotation marks from "{text}"'
+    if (meant := _number_meant(text, ending)) is not None:
+        return f"{wanted}; write {meant.normalize():f} instead of {text}"
+    if re.fullmatch(r"[\d.]+(-|\.\.| to | )[\d. ]+|[\w.]*[(\[{][\d.]+.*", text):
+        return f"{wanted}; a sweep takes a range as FIRST:LAST:STEP, or a list as A,B,C"
+    if re.fullmatch(r"\W{0,2}\d[\d\W]{0,20}", text):
+        return f"{wanted}; write only digits and a decimal point instead of {text}"
+    return wanted
+
+
+def _steps(place: str) -> list[str]:
+    return re.findall(r"\[\.\.\.\]|[^.\[\]]+", place)
 
 
 def _texts_at(value: object, steps: list[str], path: str) -> Iterator[tuple[str, str]]:

@@ -137,31 +137,34 @@ def variations(texts: Iterable[str]) -> dict[str, Sequence[Scalar]]:
     return varied
 
 
-def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
-    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
+def parse_vary(text: str, called: str = "--vary") -> tuple[str, Sequence[Scalar]]:
+    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`.
+
+    Raises BookError on anything else. `called` is the reader's word for such a text.
+    """
     place, equals, values = text.partition("=")
     if not equals or not place or not values:
-        raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+        raise BookError(f"{called} {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
     if has_login(values):  # before the text is cut at its commas and colons
         from quorum.schemas.book.logins import refuse_logins
 
         refuse_logins({place: values})
     if "=" in values:
-        raise BookError(f"--vary {text!r}: give each setting its own --vary")
+        raise BookError(f"{called} {text!r}: give each setting its own {called}")
     if question := doubt_about_commas(values):
-        raise BookError(f"--vary {text!r}: {question}")
+        raise BookError(f"{called} {text!r}: {question}")
     parts = values.split(":")
     if len(parts) == 1:
         return place, [parse_scalar(value.strip()) for value in values.split(",")]
     try:
         first, last, step = numbers = [Decimal(each) for each in parts]
         if any(abs(each.adjusted()) > MAX_DIGITS for each in numbers):  # counting to 1e999999 would take minutes
-            raise BookError(f"--vary {text!r}: write numbers between 1e-{MAX_DIGITS} and 1e{MAX_DIGITS}, or 0")
+            raise BookError(f"{called} {text!r}: write numbers between 1e-{MAX_DIGITS} and 1e{MAX_DIGITS}, or 0")
         count = floor((last - first) / step) + 1
     except InvalidOperation, ValueError, ZeroDivisionError, OverflowError:
-        raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
+        raise BookError(f"{called} {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
     if not 1 <= count <= MAX_VALUES:
-        raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
+        raise BookError(f"{called} {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
     return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
 
 

@@ -12,6 +12,7 @@ import msgspec
 from quorum.books.read_errors import reading
 from quorum.files.strict_yaml import InvalidFileError, parse_yaml, read_text
 from quorum.schemas.errors import BookError
+from quorum.schemas.mismatch import Mismatch
 from quorum.schemas.prompts import Prompt
 
 SHIPPED = Path(__file__).parent / "prompts"
@@ -65,7 +66,7 @@ def _read(path: Path, shipped: str) -> Prompt:
     except InvalidFileError as error:
         raise BookError(f"{path}: front matter: {error}") from None
     except msgspec.ValidationError as error:
-        raise BookError(f"{path}: {str(error).replace('`$.', '`').replace(' - at `', ', at `')}") from None
+        raise BookError(f"{path}: {Mismatch.of(error).sentence}") from None
     _check_seal(path, prompt, front.sha256)
     return prompt
 

@@ -83,12 +83,13 @@ def run() -> None:
     except QuorumError as error:
         _exit_with_error("; ".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except ModuleNotFoundError as error:
-        from quorum.connectors.extras import EXTRA_OF, not_installed
+        from quorum.connectors.extras import EXTRA_OF, missing_package
 
         module = (error.name or "").partition(".")[0]
         if module not in EXTRA_OF:
             raise
-        _exit_with_error(not_installed(module), QuorumError.exit_code)
+        missing = missing_package(QuorumError, module)
+        _exit_with_error(str(missing), missing.exit_code, missing)
     except OSError as error:
         if error.filename is None and error.errno not in _UNWRITABLE:
             raise
@@ -165,8 +166,8 @@ def _instead_of(option: str, known: list[str], command: str) -> str:
     return f"see `{command} --help`"
 
 
-def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
-    """Print the sentence on one line of standard error, then exit."""
+def _exit_with_error(sentence: str, exit_code: int, error: QuorumError | None = None) -> NoReturn:
+    """Print the sentence on one line of standard error, then exit. By default, `error` is the one being handled."""
     try:
         sys.stdout.flush()
     except OSError:  # the disk is full; the interpreter would flush again at exit, and complain
@@ -177,7 +178,7 @@ def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
         from quorum.cli.ways_out import record_of
         from quorum.runtime.job_records import send
 
-        send(record_of(line, sys.exception()))
+        send(record_of(line, error or sys.exception()))
     sys.exit(exit_code)
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from quorum.cli.printing import interruptible, print_table, say, tell
+from quorum.cli.printing import interruptible, print_table, say, tell, warn
 from quorum.display.output import dollars
 from quorum.runtime.allowance import COMMAND, THREE_WAYS
 from quorum.runtime.job_records import Estimated, ModelCost, send
@@ -96,8 +96,8 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
     usd = sum(each.likely_usd for each in found)
     for period in ("hour", "day", "run"):
         if (cap := getattr(book.budget, f"per_{period}_usd")) is not None and cap < usd:
-            tell(f"warning: budget.per_{period}_usd will likely leave questions unanswered; raise it, or replay less")
-    tell(*(f"warning: {each}" for each in of_cutoffs(book, book.asked, archive.span[0])))
+            warn(f"budget.per_{period}_usd will likely leave questions unanswered; raise it, or replay less")
+    warn(*of_cutoffs(book, book.asked, archive.span[0]))
 
     # A screen hides the questions that follow it. At worst, it lets all of them through.
     with interruptible():
@@ -112,7 +112,7 @@ def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
     from quorum.runs.answer_coverage import lacks_in_words
 
     for each in (each for each in found if each.model in book.models):
-        tell(*(f"warning: {lack}" for lack in lacks_in_words(book, each.model, each.lacking, each.questions)))
+        warn(*lacks_in_words(book, each.model, each.lacking, each.questions))
 
 
 def print_estimate(book: Book, found: list[Estimate]) -> None:

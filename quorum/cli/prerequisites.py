@@ -6,7 +6,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import missing_package
 from quorum.schemas.errors import ArchiveError, BookError, QuorumError, SecretError
 
 if TYPE_CHECKING:
@@ -38,7 +38,8 @@ def require_installed(
 
     if extras == ["live", "models"]:
         extras = ["models"]  # it contains the other
-    raise QuorumError("; ".join([*_missing_keys(models), not_installed(missing[0], ",".join(extras))]))
+    about_keys = "".join(f"{sentence}; " for sentence in _missing_keys(models))
+    raise missing_package(QuorumError, missing[0], ",".join(extras), before=about_keys)
 
 
 def models_of_books(books: Sequence[Book]) -> dict[str, ModelSettings]:

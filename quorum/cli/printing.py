@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 FAILED = 1
 """Exit code of a command that ran, and found a fault or left work undone."""
-WARNING = "warning: "
 LONGEST_WHOLE_WORD = 24
 UNLIMITED_WIDTH = 10_000
 _FIGURE = re.compile(r"$|[-+$\N{MINUS SIGN}\N{EN DASH}]*(\d|$)")
@@ -43,11 +42,16 @@ def print_json(document: object) -> None:
 def tell(*sentences: str) -> None:
     """Print remarks that are not part of the result on standard error."""
     sys.stderr.writelines(f"quorum: {without_logins(sentence)}\n" for sentence in sentences)
+
+
+def warn(*sentences: str) -> None:
+    """Print warnings on standard error. The page that has started the command shows them too."""
+    tell(*(f"warning: {sentence}" for sentence in sentences))
     if is_job():
         from quorum.runtime.job_records import Warned, send
 
-        for warning in (each for each in sentences if each.startswith(WARNING)):
-            send(Warned(without_logins(warning.removeprefix(WARNING))))
+        for sentence in sentences:
+            send(Warned(without_logins(sentence)))
 
 
 def fail(*sentences: str, code: int = FAILED) -> NoReturn:

@@ -11,7 +11,7 @@ import yaml
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.cli.live_connection import cluster
 from quorum.cli.log_search import is_kafka_chosen, is_searching, log_of
-from quorum.cli.printing import tell
+from quorum.cli.printing import tell, warn
 from quorum.display.output import data_output
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
@@ -45,7 +45,7 @@ def stated_book(settings: dict[str, Any], file: Book, path: Path, *, is_simulate
         raise _refusal(settings, refused, path)
     else:
         defaults = ". ".join(setting.default for setting in unstated)
-        tell(f"warning: {book.name} continues with real money, but {path} must state {names}. {defaults}.")
+        warn(f"{book.name} continues with real money, but {path} must state {names}. {defaults}.")
     return book
 
 

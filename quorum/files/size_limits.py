@@ -29,15 +29,18 @@ _STORED = 0
 _DEFLATED = 8
 
 
-def check_unpacked(place: object, size: int, packed: int) -> None:
+def check_unpacked(place: object, size: int, packed: int, part: str = "") -> None:
     """Raise ArchiveError if a compressed file of `packed` bytes unpacks to a `size` that suggests a decompression bomb.
 
-    The limit is `MAX_RATIO` times `packed`, but at least `FREE_BYTES`. `place` names the file in the error.
+    The limit is `MAX_RATIO` times `packed`, but at least `FREE_BYTES`. `place` names the file in the error, and `part`
+    the part of it that was being read.
     """
     if size > max(FREE_BYTES, MAX_RATIO * packed):
         raise ArchiveError(
-            f"{place}: unpacks to more than {MAX_RATIO} times its {packed:,} bytes, so reading stopped; unpack it"
-            " yourself if that is expected"
+            f"{place}{f', {part}' if part else ''}: unpacks to more than {MAX_RATIO} times its {packed:,} bytes, so"
+            " reading stopped; unpack it yourself if that is expected",
+            code="unpacks_too_large",
+            path=str(place),
         )
 
 

@@ -14,6 +14,7 @@ from quorum.research.experiments.matrix_schema import Matrix
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
+from quorum.schemas.mismatch import Mismatch
 from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 
 _SECTIONS = {*Book.__struct_fields__}
@@ -50,9 +51,7 @@ def read_choosing(validation: object, rank_by: object) -> Matrix | None:
         return msgspec.convert(given | {"books": [""], "timeout_s": None}, Matrix)
     except msgspec.ValidationError as error:
         example = '{"method": "walk_forward", "train_days": 500, "test_days": 125}'
-        raise BookError(
-            f"{str(error).replace(' - at `$.', ', at `')}; write for example validation={example}"
-        ) from None
+        raise BookError(f"{Mismatch.of(error).sentence}; write for example validation={example}") from None
 
 
 def _has_columns(given: Any) -> bool:

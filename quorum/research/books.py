@@ -1,6 +1,5 @@
 """Turns a book's file or dict, and a caller's changes, into the settings that a BOOK.yaml would contain."""
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from os import PathLike, fspath
@@ -70,9 +69,12 @@ def keyword_hints(changes: Mapping[str, object]) -> Iterator[None]:
     try:
         yield
     except BookError as error:
-        found = re.search(r": (\w+) is not a setting; did you mean (\w+)\.(\w+)[^.]*\?$", str(error))
-        if found and found[1] in changes:
-            error.args = (f"{error} Pass it as {_as_keyword(found[2], found[3], changes[found[1]])}.",)
+        keyword = error.facts.get("setting", "")
+        meant = [path.split(".") for path in error.facts.get("meant", ())]
+        if keyword in changes and "." not in keyword:
+            match meant:
+                case [[section, name]]:
+                    error.reworded(f"{error} Pass it as {_as_keyword(section, name, changes[keyword])}.")
         raise
 
 

@@ -19,7 +19,9 @@ def parse_span(
     start_ns = parse_time(start)
     end_ns = parse_time(end)
     if start_ns is not None and end_ns is not None and end_ns <= start_ns:
-        raise BookError(f"{names[1]} {end} is not after {names[0]} {start}; set a later end")
+        raise BookError(
+            f"{names[1]} {end} is not after {names[0]} {start}; set a later end", code="empty_period", setting=names[1]
+        )
     return start_ns, end_ns
 
 

@@ -6,7 +6,7 @@ Each record is one line on standard error. Outside a job, nothing is sent.
 import json  # msgspec refuses the lone surrogates of a path that is not UTF-8
 import os
 from contextlib import suppress
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -40,9 +40,14 @@ class Failed(msgspec.Struct, frozen=True, tag=True):
     """Why a command has ended without a result."""
 
     sentence: str
-    code: str = ""
-    """That of the caveat, if one has refused the run."""
+    code: str = "error"
+    """That of the caveat, if one has refused the run, and else that of the error."""
+    facts: dict[str, Any] = {}
     ways_out: tuple[WayOut, ...] = ()
+    is_refusal: bool = False
+    """Whether a caveat has refused the run."""
+    install: str = ""
+    """The command that installs what was missing. The sentence then does not repeat it."""
 
 
 class Warned(msgspec.Struct, frozen=True, tag=True):

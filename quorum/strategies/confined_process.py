@@ -60,7 +60,7 @@ def confined(work: Work, what: str, within_s: float) -> Iterator[str]:
     if time.monotonic() >= until:
         raise BookError(f"{what}: was stopped after {within_s:g} s; if it is only slow, raise --within")
     if child.wait() == -signal.SIGPROF:
-        raise BookError(f"{what}: {TOO_SLOW}")
+        raise BookError(f"{what}: {TOO_SLOW}", code="too_slow")
     raise BookError(f"{what}: crashed or ended its process (exit code {child.wait()}); do not trade it")
 
 
@@ -79,12 +79,16 @@ def _child(work: Work, within_s: float) -> Iterator[ChildProcess]:
             sys.stderr.write(printed.read(MAX_OUTPUT_BYTES).decode(errors="replace"))
 
 
+class TooSlowError(ValueError):
+    """A user's function has used up its processor time."""
+
+
 @contextmanager
 def bounded(cpu_s: float) -> Iterator[None]:
-    """Raise ValueError inside the block after this much processor time, and end the process if the block goes on."""
+    """Raise TooSlowError inside the block after this much processor time, and end the process if the block goes on."""
 
     def interrupt(*_: object) -> None:
-        raise ValueError(TOO_SLOW)
+        raise TooSlowError(TOO_SLOW)
 
     handler = signal.signal(signal.SIGVTALRM, interrupt)
     signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s, 0.1)  # again, because the host goes on to the next instrument's rule

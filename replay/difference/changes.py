@@ -261,7 +261,7 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     try:
         changed = parse_book(data)
     except BookError as error:
-        raise BookError(explained(str(error), data)) from None
+        raise explained(error, data) from None
     for code in (changed.strategy.rule, changed.risk.code):
         if isinstance(code, Code):
             require_trusted(code, [rule_file, *named] if rule_file else named)
@@ -302,7 +302,9 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
             advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set PATH=VALUE`"
             if "." not in path and not close:
                 advice = f"if it is a parameter of the rule, write {PARAMETER}{path}, or else {advice}"
-            raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
+            raise BookError(
+                f"{path!r} is not a setting that a what-if can change; {advice}", code="unchangeable", setting=path
+            )
 
 
 def without_voters(book: Book, without: Collection[str]) -> tuple[Book, list[str]]:

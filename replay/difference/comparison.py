@@ -85,6 +85,7 @@ def compare_runs(a: Path, b: Path, limit: int | None = None) -> RunComparison:
         compared.settings,
         compared.metrics,
         [of_logs, *compared.caveats] if partial else compared.caveats,
+        [of_logs, *compared.pair_caveats] if partial else compared.pair_caveats,
         first=differences[0].described() if differences else None,
         consequences=list(islice(consequences(differences), MAX_CONSEQUENCES)),
         decisions=[each.described() for each in decisions[:limit]],

@@ -60,7 +60,7 @@ def idle_settings(book: Book) -> Iterator[Idle]:
 def refuse_idle(settings: Iterable[Idle]) -> None:
     """Raise IdleSettingError for the first of these settings, if there is one."""
     for idle in settings:
-        raise IdleSettingError(f"has no effect {idle.advice}, at `{idle.path}`")
+        raise IdleSettingError.at(idle.path, f"has no effect {idle.advice}")
 
 
 def without_idle(book: Book) -> Book:

@@ -25,8 +25,9 @@ from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
 from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
-from quorum.schemas.book.settings import Section, bounded, copied
+from quorum.schemas.book.settings import OutOfBoundsError, Section, bounded, copied
 from quorum.schemas.errors import BookError, IdleSettingError
+from quorum.schemas.mismatch import Mismatch
 
 Scalar = int | float | str | bool
 """A single value of a setting."""
@@ -52,10 +53,18 @@ def book_as_stated(data: object) -> Book:
         if (basket_s := max(map(book.basket_s, book.accounts), default=0)) > book.risk.max_order_delay_s:
             book = msgspec.convert(_with_default(data, "risk.max_order_delay_s", basket_s), Book)
     except msgspec.ValidationError as error:
-        message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
-        raise BookError(message.replace("`$.", "`")) from None
+        raise _invalid(error) from None
     _check_values(book)
     return book
+
+
+def _invalid(error: msgspec.ValidationError) -> BookError:
+    """Return the error for a setting that does not fit its type or its bounds."""
+    if isinstance(error, OutOfBoundsError):
+        return BookError.at(error.setting, error.problem, code="out_of_bounds")
+    mismatch = Mismatch.of(error)
+    facts = {"setting": mismatch.place, "problem": mismatch.problem, "is_name": mismatch.is_name, **mismatch.facts}
+    return BookError(mismatch.sentence, code=mismatch.code, **facts)
 
 
 def restated(stored: dict[str, Any]) -> dict[str, Any]:
@@ -106,8 +115,8 @@ def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
     if len(methods) == 1:
         return _with_default(data, "risk.sizing", methods[0])
     if stated and allowed_to_idle.isdisjoint(f"risk.{name}" for name in stated):
-        raise IdleSettingError(
-            f"{' and '.join(stated)} belong to different methods; keep those of one, at `risk.sizing`"
+        raise IdleSettingError.at(
+            "risk.sizing", f"{' and '.join(stated)} belong to different methods; keep those of one"
         )
     return data
 
@@ -207,9 +216,9 @@ def _check_values(book: Book) -> None:
     try:
         bounded(book)
     except msgspec.ValidationError as error:
-        raise BookError(str(error)) from None
+        raise _invalid(error) from None
     for field, wrong in contradictions(book):
-        raise BookError(f"{wrong}, at `{field}`")
+        raise BookError.at(field, wrong, code="contradiction")
 
 
 def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:

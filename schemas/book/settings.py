@@ -85,10 +85,20 @@ def rows_of[R](section: type[Section], kind: type[R]) -> dict[str, R]:
     return {name: row for name, hint in hints for row in getattr(hint, "__metadata__", ()) if isinstance(row, kind)}
 
 
+class OutOfBoundsError(ValidationError):
+    """A setting is outside its bounds. It is a ValidationError, like the error of decoding such a setting."""
+
+    def __init__(self, problem: str, setting: str) -> None:
+        """Create the error. `setting` is the path within the section."""
+        super().__init__(f"{problem}, at `{setting}`")
+        self.problem = problem
+        self.setting = setting
+
+
 def bounded[S: Section](section: S) -> S:
-    """Return a section if all its settings are within their bounds. Raises ValidationError, as decoding it does."""
+    """Return a section if all its settings are within their bounds. Raises OutOfBoundsError."""
     if fault := record_test(type(section))(section):
-        raise ValidationError(f"{fault.reason}, at `{fault.path}`")
+        raise OutOfBoundsError(fault.reason, fault.path)
     return section
 
 

@@ -21,7 +21,8 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
-NOT_SENT = "the command was not sent"
+NOT_SENT = "not_sent"
+"""Code of an error after which a command is certain to have no effect."""
 COMMAND_NAMES: dict[type[Command], str] = {
     BookPaused: "pause",
     BookResumed: "resume",

@@ -13,6 +13,7 @@ from quorum.projection.state import MONEY_WORDS, BookState, Money, State, Workin
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import HALTING, BreakerTripped
 from quorum.schemas.events.operations import BookValue
+from quorum.schemas.zones import utc_minute
 from quorum.streams.transports.kafka.backlog import describe_input_backlog
 
 if TYPE_CHECKING:  # they load numpy, without which the web server starts sooner
@@ -333,7 +334,7 @@ def _why_out_of_order(view: BookView, state: State, now: int) -> str:
     elif view.missing_topics:
         reason = f"restore {', '.join(sorted(view.missing_topics))} before you start any worker"
     elif state == "no worker":
-        reason = _why_no_worker(view, now)
+        reason = _why_no_worker(view)
     elif state == "behind":
         reason = _why_behind(view, now)
     else:
@@ -396,7 +397,7 @@ def describe_missing_prices(valuation: BookValue | None) -> str:
     return ""
 
 
-def _why_no_worker(view: BookView, now: int) -> str:
+def _why_no_worker(view: BookView) -> str:
     """Return why nothing is written to a book's journal, and what the operator should do."""
     if view.is_down:
         command_line = view.continues_with or f"quorum {'live' if view.accounts else 'paper'} BOOK.yaml"
@@ -411,8 +412,10 @@ def _why_no_worker(view: BookView, now: int) -> str:
     # Other books may write to the same journal partition, so the time of a desk without a backlog is more exact.
     is_desk_caught_up = view.lag == 0 and view.desk_time != 0
     last_record_at = view.desk_time if is_desk_caught_up else view.journal_written_at
-    silence = age_text(now - last_record_at)
-    return f"no clock entry for {silence}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
+
+    # A time, because a screen reader would repeat the page's alarm whenever an age in it changes.
+    remedy = "start `quorum paper` or `quorum live`, or see in its log why it cannot write"
+    return f"no clock entry since {utc_minute(last_record_at)}; {remedy}"
 
 
 def age_text(age_ns: int) -> str:

@@ -132,7 +132,7 @@ def test_serve_live_shows_the_books_that_start_on_kafka_and_commands_the_chosen_
             give(card(tab, "live second"), "Pause", "drill")
             expect(card(tab, "live second").get_by_role("heading")).to_contain_text("paused")
             expect(card(tab, "live btc").get_by_role("heading")).not_to_contain_text("paused")
-        expect(card(tab, "live btc").get_by_role("alert")).to_contain_text("This book is down: no clock entry; start")
+        expect(card(tab, "live btc").get_by_role("alert")).to_contain_text("This book is down: no clock entry since ")
 
 
 def test_a_locked_instrument_has_a_button_that_asks_to_unlock_it(

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import missing_package
 from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of, grammar_schema
 from quorum.connectors.models.own.short_prompt import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
@@ -48,7 +48,7 @@ class VoteProbabilities(NamedTuple):
 def check_installed() -> None:
     """Raise BookError if llama.cpp is not installed."""
     if find_spec("xllamacpp") is None:
-        raise BookError(not_installed("xllamacpp"))
+        raise missing_package(BookError, "xllamacpp")
 
 
 class LlamaVoter:

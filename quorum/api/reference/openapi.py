@@ -8,7 +8,7 @@ from fastapi import APIRouter, FastAPI, Request, Response
 from fastapi.openapi.utils import get_openapi
 from starlette.staticfiles import StaticFiles
 
-from quorum.api.errors import Problem
+from quorum.api.problem import Problem
 from quorum.api.route_helpers import RETURNED
 
 DESCRIPTION = """\

@@ -80,7 +80,7 @@ def _file(sources: ServedBooks, book: str, name: str) -> Path | None:
     try:
         return RunDir(folder).root / name
     except ArchiveError as error:
-        raise ArchiveError(str(error).replace(str(folder), book)) from None
+        raise error.reworded(str(error).replace(str(folder), book)) from None
 
 
 @router.get("/chart", **returns(Chart))

@@ -73,7 +73,7 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
     for path in ("name", *(f"instruments.{id}" for id in not_shared)):
         settings.pop(path, None)
     for path in (path for path in settings if path.startswith(PARAMETER)):
-        settings[path] = [value.replace("not set", "default") for value in settings[path]]
+        settings[path] = ["default" if value == shown(None) else value for value in settings[path]]
     values = [each.summary.shown_metrics for each in runs]
     metrics = [MetricRow(x.name, x.label, x.unit, [y.get(x.name) for y in values]) for x in SHOWN_METRICS.values()]
     data = [(each.summary.start, each.summary.end, input_digests(each.summary)) for each in runs]

@@ -15,7 +15,8 @@ from fastapi import APIRouter, Depends, FastAPI, HTTPException, Query, Request
 from msgspec.structs import replace
 from pydantic import BaseModel, Field
 
-from quorum.api.errors import without_paths
+from quorum.api.errors import problem_of
+from quorum.api.problem import Problem
 from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.api.security.login import Granted
@@ -27,7 +28,7 @@ from quorum.api.work.jobs import Job, JobPlan, Jobs
 from quorum.api.work.sweep_rows import row_plan
 from quorum.api.work.tickers import TickerRequest, ticker_models, ticker_plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import command_for
 from quorum.display.choices import one_of
 from quorum.replay.difference.changes import Changeable
 from quorum.runs.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
@@ -68,7 +69,7 @@ class Bases(msgspec.Struct, frozen=True):
     ticker_models: list[str]
     """The models that can vote on a ticker."""
     missing: str
-    """How to install what language models need; empty if it is installed."""
+    """The command that installs what language models need; empty if it is installed."""
 
 
 class BookForm(msgspec.Struct):
@@ -92,6 +93,8 @@ class BookForm(msgspec.Struct):
     """The number of runs that a sweep would make."""
     commands: dict[str, str] = {}
     errors: dict[str, str] = {}
+    problems: dict[str, Problem] = {}
+    """The same errors, each with its code and facts."""
 
 
 class JobRequest(BookDraft):
@@ -134,7 +137,7 @@ class Upload(BaseModel, extra="forbid"):
 @router.get("/workspace", **returns(Bases))
 def list_bases(jobs: Working) -> Json:
     """List the archives and books of the workspace. Needs `work`, as do uploads and jobs."""
-    missing = "" if find_spec("genai_prices") else not_installed("genai_prices")
+    missing = "" if find_spec("genai_prices") else command_for("genai_prices")
     return Json(Bases(jobs.workspace.archives(), list(jobs.workspace.books()), ticker_models(), missing))
 
 
@@ -221,7 +224,8 @@ def check_draft(request: Request, caller: Caller, sources: Served, draft: BookDr
         try:
             form.commands[action] = planner.plan(action, is_preview=True).text
         except QuorumError as error:
-            form.errors[action] = without_paths(str(error), sources)
+            form.problems[action] = problem_of(error, sources)
+            form.errors[action] = form.problems[action].detail
     return Json(form)
 
 

@@ -14,9 +14,9 @@ from http import HTTPStatus
 from msgspec.structs import replace
 from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
-from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from quorum.api.problem import refusal_response
 from quorum.api.security.access import HOST, RequestRate, ServerAccess
 from quorum.api.security.credentials import Credential, Kind, digest
 
@@ -241,7 +241,7 @@ class _Reply:
         elif self.has_started:
             await self._send({"type": "http.response.body"})
         else:
-            response = JSONResponse({"detail": refusal.detail}, refusal.status_code, refusal.headers)
+            response = refusal_response(refusal)
             await response(self._scope, self._receive, self.send)
 
 

@@ -280,15 +280,15 @@ class Planner:
         varied = {}
         for path, text in self._draft.vary.items():
             if question := doubt_about_commas(text):
-                raise BookError(f"{question}, at `{path}`")
+                raise BookError.at(path, question)
             try:
                 varied[path] = values = parse_vary(_vary(path, text))[1]
             except BookError:
                 values = [""]
             if not all(re.fullmatch(r"[\w.+-]+", str(each)) for each in values):
-                raise BookError(f"write values such as 5, 10, 20, or a range such as 5 to 50 by 5, at `{path}`")
+                raise BookError.at(path, "write values such as 5, 10, 20, or a range such as 5 to 50 by 5")
             if len(set(values)) < len(values):
-                raise BookError(f"a value is listed twice, at `{path}`")
+                raise BookError.at(path, "a value is listed twice")
         return varied
 
     @property
@@ -392,7 +392,7 @@ class Planner:
         """Return the option that limits spending. It never raises the book's own limit."""
         usd = min(float(each) for each in (self._draft.max_usd, book.budget.per_run_usd) if each is not None)
         if usd < 0:
-            raise BookError("max_usd must not be negative")
+            raise BookError("max_usd must not be negative", setting="max_usd")
         return _set({"budget.per_run_usd": usd})
 
     def _what_if(self, changed: dict[str, Any]) -> JobPlan:
@@ -456,15 +456,20 @@ def _is_same(written: dict[str, Any], model: msgspec.Struct) -> bool:
     return False
 
 
+def _wrong_field(field: str, problem: str) -> BookError:
+    """Return the error about a field of the draft that is no setting of its book."""
+    return BookError(f"{field}: {problem}", setting=field, problem=problem)
+
+
 def _check_paper(book: Book, name: str, file: str, max_usd: float | None) -> None:
     if book.accounts:
         raise BookError(f"{file} names real accounts, which a page never trades; a saved copy has none")
     if (books_folder() / name).exists():  # its log decides what runs, and may have accounts or paid models
-        raise BookError(f"name: {name} has traded before; choose another. If it is down, continue it under Runs")
+        raise _wrong_field("name", f"{name} has traded before; choose another. If it is down, continue it under Runs")
     if any(each.id.endswith("@file") for each in book.instruments):
         raise BookError("no venue has live prices of this data; import it as an instrument such as BTC/USDT@binance")
     if book.asks_outside and max_usd is None:
-        raise BookError("max_usd: say how much the models may cost before they are no longer asked")
+        raise _wrong_field("max_usd", "say how much the models may cost before they are no longer asked")
 
 
 @lru_cache(maxsize=16)
@@ -501,7 +506,7 @@ def span_options(start: str, end: str) -> list[str]:
 def check_name(name: str) -> str:
     """Return a name that suits a book, a file and an argument. Raises BookError otherwise."""
     if len(name) > MAX_NAME or not re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name):
-        raise BookError(f"name: use up to {MAX_NAME} lower-case letters and digits, with hyphens between words")
+        raise _wrong_field("name", f"use up to {MAX_NAME} lower-case letters and digits, with hyphens between words")
     return name
 
 

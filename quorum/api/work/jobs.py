@@ -20,11 +20,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from quorum.api.errors import without_paths
+from quorum.api.errors import shown_facts, without_paths
 from quorum.api.served_books import ServedBooks
 from quorum.api.work.workspace import Workspace
 from quorum.books.files import book_digest
-from quorum.connectors.extras import split_off_installation
 from quorum.runtime import job_records
 from quorum.runtime.environment import VARIABLES
 from quorum.runtime.import_path import safe_variables
@@ -82,7 +81,9 @@ class Job(msgspec.Struct):
     """The last lines that the commands printed."""
     error: str = ""
     code: str = ""
-    """That of the caveat which has refused it."""
+    """That of the caveat which has refused it, or of the error with which it has failed."""
+    facts: dict[str, Any] = {}
+    """The details of that error, by name."""
     ways_out: list[WayOut] = []
     install: str = ""
     """The command that installs what it has lacked."""
@@ -173,27 +174,32 @@ class Jobs:
         await asyncio.shield(asyncio.gather(*(task for _, task in running)))
 
     async def _run(self, job: Job, plan: JobPlan, stopping: asyncio.Event) -> None:
+        failed = None
         try:
             with TemporaryDirectory(prefix="quorum-job-", ignore_cleanup_errors=True) as scratch:
-                await self._execute(job, plan, stopping, scratch)
-            if job.error and plan.action == "import":
+                failed = await self._execute(job, plan, stopping, scratch)
+            if failed and plan.action == "import":
                 with suppress(OSError):  # another try then asks for the files
                     await self._set_upload_aside(job, self.workspace.root / plan.creates[0])
-            elif not (job.error or stopping.is_set()) and plan.action not in ("estimate", "paper"):
+            elif not (failed or stopping.is_set()) and plan.action not in ("estimate", "paper"):
                 made = plan.extends or plan.creates[-1]
                 is_served = plan.action in ("replay", "sweep")
                 job.result = self._sources.add_run(self.workspace.root / made).id if is_served else made
-        except (QuorumError, OSError) as error:
-            self._note_failure(job, plan, Failed(str(error)))
+        except QuorumError as error:
+            failed = Failed(str(error), error.code, error.facts)
+        except OSError as error:
+            failed = Failed(str(error))
         finally:
+            if failed:
+                self._note_failure(job, plan, failed)
             if job.result:
                 self.workspace.unfinished.difference_update(plan.creates)
             else:
                 self.workspace.discard(plan.creates)
             if stopping.is_set():
                 job.status = "canceled"
-            elif job.error:
-                job.status = "refused" if job.code else "failed"
+            elif failed:
+                job.status = "refused" if failed.is_refusal else "failed"
             else:
                 job.status = "done"
             del self._running[job.id]
@@ -202,14 +208,14 @@ class Jobs:
         return without_paths(text[:MAX_LINE_CHARS], self._sources)
 
     def _note_failure(self, job: Job, plan: JobPlan, failed: Failed) -> None:
-        # The command that installs an extra needs its paths.
-        sentence, job.install = split_off_installation(failed.sentence)
-        job.error = self._shown(sentence)
+        job.error = self._shown(failed.sentence)
         job.code = failed.code
+        job.facts = shown_facts(failed.facts, self._sources)
+        job.install = failed.install  # with its paths, without which it would not work
         job.ways_out = [way for each in failed.ways_out if (way := _for_form(each, plan))]
 
-    async def _execute(self, job: Job, plan: JobPlan, stopping: asyncio.Event, scratch: str) -> None:
-        """Run the commands until they end or are stopped. If one fails, the job says why."""
+    async def _execute(self, job: Job, plan: JobPlan, stopping: asyncio.Event, scratch: str) -> Failed | None:
+        """Run the commands until they end or are stopped. If one fails, return why."""
         work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
         command = sys.executable, "-u", "-m", "quorum.cli.job", work
         variables = dict(VARIABLES) | safe_variables() | {"TMPDIR": scratch}
@@ -240,9 +246,9 @@ class Jobs:
                 os.killpg(child.pid, signal.SIGKILL)
             await ended
         failed = ended.result()
-        if child.returncode and not stopping.is_set():
-            unknown = Failed(f"the command ended with exit code {child.returncode}; its output may say why")
-            self._note_failure(job, plan, failed or unknown)
+        if not child.returncode or stopping.is_set():
+            return None
+        return failed or Failed(f"the command ended with exit code {child.returncode}; its output may say why")
 
     async def _follow(self, child: asyncio.subprocess.Process, job: Job, plan: JobPlan) -> Failed | None:
         """Keep the job up to date until its process ends, and return the last failure that this has reported."""

@@ -138,7 +138,9 @@ class Workspace:
         try:
             return parse_settings(self.confined(data, folder), path)
         except BookError as error:
-            raise BookError(str(error).removeprefix(f"{path}: ")) from None
+            if error.facts.get("path") == str(path):  # a draft has no file yet
+                error.reworded(error.without_path, path="")
+            raise
         except OSError as error:
             raise BookError(f"a file that the book names cannot be read: {error.strerror}") from None
 

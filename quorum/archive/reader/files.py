@@ -237,8 +237,8 @@ def unreadable(file: SourceFile, form: str, error: Exception) -> ArchiveError:
     """Turn an error of Arrow, which may have several lines, into an ArchiveError of one sentence."""
     reason = " ".join(str(error).split()).rstrip(".")
     return ArchiveError(
-        f"{file.place}: cannot be read as {form}: {reason}; replace it with an intact copy or import it again"
-    )
+        f"cannot be read as {form}: {reason}; replace it with an intact copy or import it again"
+    ).in_file(file.place)
 
 
 def _parquet(
@@ -255,7 +255,7 @@ def _parquet(
     try:
         source = open_parquet(content, file.place, file.size, ["key", *texts], known)
     except KeyError:
-        raise ArchiveError(f"{file.place}: column key is missing") from None
+        raise ArchiveError("column key is missing").in_file(file.place) from None
     with source:
         names = with_depth(COLUMNS[file.kind]).names + ([OFFSET] if file.refused else [])
         for row, whole in read(source, names, row_filter, rows, opened):
@@ -332,7 +332,7 @@ def _event_row(file: SourceFile, row: int, line: bytes) -> tuple[object, ...]:
     try:
         event = decode(line)
     except RefusedError as error:
-        raise ArchiveError(f"{file.place}: line {row:,}: {error}") from None
+        raise ArchiveError(f"line {row:,}: {error}").in_file(file.place) from None
     return event.id, event.key, event.occurred_at, event.observed_at, line
 
 
@@ -355,18 +355,17 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
     if name not in table.column_names:
         if name in OPTIONAL:
             return pa.array([OPTIONAL[name]] * table.num_rows, kind)
-        raise ArchiveError(f"{file.place}: column {name} is missing")
+        raise ArchiveError(f"column {name} is missing").in_file(file.place)
     column = table[name]
     if name == "event" and _plain(column.type) == pa.string():
         column = column.cast(kind)
     if _plain(column.type) != kind:
         raise ArchiveError(
-            f"{file.place}: column {name} has type {column.type} instead of {kind};"
-            " convert the file with `quorum import`"
-        )
+            f"column {name} has type {column.type} instead of {kind}; convert the file with `quorum import`"
+        ).in_file(file.place)
     if column.null_count and name != DEPTH.name:
         if name in OPTIONAL:
             return column.fill_null(OPTIONAL[name])
         at = row + int(np.argmax(column.is_null().to_numpy())) + 1
-        raise ArchiveError(f"{file.place}: row {at:,}: {name} is missing")
+        raise ArchiveError(f"row {at:,}: {name} is missing").in_file(file.place)
     return column

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import typer
 
-from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell, tell_kept
+from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell, tell_kept, warn
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
@@ -70,7 +70,7 @@ def completed(book: Book, settings: BacktestOptions) -> Summary | Unlogged:
 def _prepared(book: Book, settings: BacktestOptions) -> RunningReplay:
     """Return a replay that is ready to run, and print the warnings that are known in advance."""
     run = RunningReplay(book, settings)
-    tell(*(f"warning: {each}" for each in run.cautions()))
+    warn(*run.cautions())
     return run
 
 

@@ -16,7 +16,7 @@ from quorum.books.files import build_book, inspect_book
 from quorum.books.fitting import fitted_to
 from quorum.books.model_option import with_uses
 from quorum.books.starter import check_new_book, ticker_yaml, write_book
-from quorum.cli.printing import interruptible, print_table, say, tell
+from quorum.cli.printing import interruptible, print_table, say, tell, warn
 from quorum.connectors.sources.service import time_at
 from quorum.files.strict_yaml import parse_yaml
 from quorum.importers.downloads.progress import Span
@@ -88,7 +88,7 @@ def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: b
     write_book({file: text}, force=force)
 
     print_table((), download.report, f"{called}, {_day(span[0])} to {_day(span[1])}")
-    tell(*(f"warning: {each}" for each in download.problems))
+    warn(*download.problems)
     if download.gaps:
         tell(f"the news is incomplete, as {file} says; to resume, repeat this command with --force")
     say(file, f"Next: {shlex.join(['quorum', 'replay', str(file)])}   (it shows the price before any model is asked)")
@@ -106,7 +106,7 @@ def download_only_prices(file: Path, name: str, request: TickerOptions, *, force
         with interruptible("repeat the command to resume"):
             found = download_prices(ticker, span, archive)
         say(f"{archive}: daily prices of {found.name or found.instrument}")
-        tell(*(f"warning: {each}" for each in found.warnings))
+        warn(*found.warnings)
         instruments.append(found.instrument)
     return str(archive), instruments
 

@@ -19,5 +19,5 @@ def screened(document: Document, warn: Callable[[str], None]) -> Document:
         if withheld.isdisjoint((one, other)) and is_injection(seam):
             withheld |= {one, other}
     for n in sorted(withheld):
-        warn(f"warning: {document.title!r}: passage {n} is left out as a likely injection: {passages[n][:60]!r}")
+        warn(f"{document.title!r}: passage {n} is left out as a likely injection: {passages[n][:60]!r}")
     return document._replace(passages={n: text for n, text in passages.items() if n not in withheld})

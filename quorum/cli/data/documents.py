@@ -5,7 +5,7 @@ from pathlib import Path
 
 from quorum.cli.data.document_screening import screened
 from quorum.cli.model_spending import confirm_spending
-from quorum.cli.printing import interruptible, say, tell
+from quorum.cli.printing import interruptible, say, warn
 from quorum.connectors.documents.embeddings import worst_cost
 from quorum.connectors.documents.files import DocumentFields, read_documents
 from quorum.connectors.documents.library import Library
@@ -28,7 +28,7 @@ def import_documents(
     """
     found = (file for path in paths for file in (sorted(path.rglob("[!.]*")) if path.is_dir() else [path]))
     read = [each for file in found if not file.is_dir() for each in read_documents(file, DocumentFields(*stated))]
-    documents = [kept for each in read if (kept := screened(each, tell)).passages]
+    documents = [kept for each in read if (kept := screened(each, warn)).passages]
     if not documents:
         raise ArchiveError(f"{paths[0]}: has no usable document; nothing was written")
     times = sorted(each.known_at for each in documents)

@@ -10,7 +10,7 @@ import typer
 
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
-from quorum.cli.printing import interruptible, print_table, tell
+from quorum.cli.printing import interruptible, print_table, warn
 from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError, FeedError
 
@@ -243,7 +243,7 @@ def _download_stock(
     settings = download_settings(name, stated_values(define))
     import_and_report(write_stock(stock, into, name), into, settings, dry=False, as_json=False)
     for day, action, _ in (row for row in stock.actions if row[2] is None):
-        tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
+        warn(f"the {action} of {day} is left out; import what holders got as a corporate action")
 
 
 async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> tuple[BackfillResult, Facts]:

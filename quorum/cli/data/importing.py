@@ -15,7 +15,7 @@ import typer
 from quorum.cli.data.check import describe_gaps, mixed_lengths
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.options import Yes, pairs
-from quorum.cli.printing import interruptible, print_table, say, tell
+from quorum.cli.printing import interruptible, print_table, say, tell, warn
 from quorum.display import formats
 from quorum.runs.time_span import parse_time
 from quorum.runtime.job_records import Imported, send
@@ -231,12 +231,7 @@ def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *
                 say(_fate(report, into, dry=dry))
             if report.rows_read and not report.rows_kept and not report.rows_outside:
                 raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
-    tell(
-        *(
-            f"warning: {each}"
-            for each in (*_warnings(reports), *_mixed_lengths(reports, into), *_unpriced(reports, into))
-        )
-    )
+    warn(*_warnings(reports), *_mixed_lengths(reports, into), *_unpriced(reports, into))
     if len(files) > MAX_TABLES and not as_json:
         for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
             say(f"note on {count:,} of the files: {note}")

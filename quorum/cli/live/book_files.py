@@ -5,7 +5,7 @@ from pathlib import Path
 
 from quorum.books.definitions import missing_definitions
 from quorum.books.files import admit_book, read_settings, require_checked
-from quorum.cli.printing import tell
+from quorum.cli.printing import warn
 from quorum.cli.real_money import continued_book, stated_book
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import as_stored
@@ -31,10 +31,9 @@ def load_live_book(path: Path, overrides: Sequence[str] | None, *, is_simulated:
         if running is None:
             raise
         book = admit_book(as_stored(settings, running), path)
-        tell(f"warning: {book.name} continues as it ran, but a new book would be refused. {error}")
+        warn(f"{book.name} continues as it ran, but a new book would be refused. {error}")
     require_checked(book, path)
     run_isolated([book], None, check_code, book)
     book = stated_book(settings, book, path, is_simulated=is_simulated)
-    for warning in missing_definitions(settings, path):
-        tell(warning)
+    warn(*missing_definitions(settings, path))
     return book

@@ -3,7 +3,7 @@
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from quorum.cli.printing import tell
+from quorum.cli.printing import warn
 from quorum.schemas.errors import KafkaError, QuorumError
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ def require_logins(kafka: Kafka, book: Book) -> None:
         raise KafkaError(f"{danger}; only a book that has already traded there may go on, but {error}") from None
     if not executions:
         raise QuorumError(f"{danger}; {ADVICE}")
-    tell(f"warning: {danger}. It continues, because it has already traded there; for its successor, {ADVICE}")
+    warn(f"{danger}. It continues, because it has already traded there; for its successor, {ADVICE}")
 
 
 def _is_on_this_machine(broker: str) -> bool:

@@ -12,7 +12,7 @@ import typer
 from msgspec.structs import replace
 
 from quorum.cli.model_spending import ask_consent
-from quorum.cli.printing import tell
+from quorum.cli.printing import tell, warn
 from quorum.connectors.documents.library import unbudgeted_searches
 from quorum.connectors.feeds.settings import X_USD_PER_POST, Kind, XFeed
 from quorum.connectors.feeds.spending import FeedSpending
@@ -100,7 +100,7 @@ def _consents(price: str, ways: str, *, yes: bool, is_required: bool) -> bool:
     except QuorumError, typer.Abort:
         if is_required:
             raise
-        tell(f"warning: going on without spending {price}; to pay, {ways}")
+        warn(f"going on without spending {price}; to pay, {ways}")
         return False
     return True
 

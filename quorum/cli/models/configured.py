@@ -4,7 +4,7 @@ import sys
 import time
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from quorum.connectors.voters import Voter
     from quorum.schemas.book.book import Book, ModelSettings
     from quorum.schemas.events.verdicts import VerdictRequested
-
-_FAILED = "failed: "
 
 
 def listed(
@@ -142,13 +140,20 @@ def try_each(
         likely = sum((likely_vote_usd(read, name) for name in without_budget), Decimal(0))
         most = worst_of(read, without_budget, question)
         confirm_spending(min(likely, most), most, yes=yes)
-    rows = [_test_model(name, voters[name], question, within_s) for name in names]
-    print_columns([("model", "result", "latency", "tokens in/out", "cost", "answered by"), *rows])
-    if any(row[1].startswith(_FAILED) for row in rows):
+    tests = [_test_model(name, voters[name], question, within_s) for name in names]
+    print_columns(
+        [("model", "result", "latency", "tokens in/out", "cost", "answered by"), *(test.row for test in tests)]
+    )
+    if not all(test.has_answered for test in tests):
         fail()
 
 
-def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> tuple[str, ...]:
+class _ModelTest(NamedTuple):
+    has_answered: bool
+    row: tuple[str, ...]
+
+
+def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> _ModelTest:
     from msgspec.structs import replace
 
     from quorum.connectors.voters import Opinion
@@ -157,12 +162,13 @@ def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: f
     try:
         answer = voter.answer(replace(question, model=name, id=f"{question.id}/{name}"), within_s)
     except QuorumError as error:
-        return name, f"{_FAILED}{error}", "", "", "", ""
+        return _ModelTest(has_answered=False, row=(name, f"failed: {error}", "", "", "", ""))
     elapsed = f"{(time.monotonic() - begun) * 1000:,.0f} ms"
     reply = answer.said
     if isinstance(reply, Opinion):
         result = f"answers ({reply.action}, confidence {reply.confidence:g})"
     else:
-        result = f"{_FAILED}{reply.reason}{f': {reply.detail}' if reply.detail else ''}"
+        result = f"failed: {reply.reason}{f': {reply.detail}' if reply.detail else ''}"
     tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
-    return name, result, elapsed, tokens, dollars(answer.cost_usd), answer.model_version or "-"
+    row = (name, result, elapsed, tokens, dollars(answer.cost_usd), answer.model_version or "-")
+    return _ModelTest(isinstance(reply, Opinion), row)

@@ -8,7 +8,7 @@ import typer
 
 from quorum.cli.model_spending import confirm_recording, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start, Yes
-from quorum.cli.printing import fail, say, tell
+from quorum.cli.printing import fail, say, warn
 from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.errors import BookError
@@ -58,7 +58,7 @@ def record(
         raise BookError(f"{book}: names no cassette; add --cassette DIR, or set replay.cassette")
     span = ArchiveSpan(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
     source = open_archive(span.archive, read, span.start_ns, span.end_ns)
-    tell(*(f"warning: {each}" for each in (*of_text_keys(read, source), *of_web_search(read))))
+    warn(*of_text_keys(read, source), *of_web_search(read))
     if estimate:
         with gc_paused(), replay_progress() as on_progress:
             found = estimated(read, span, cassette, on_progress, source)
@@ -79,6 +79,6 @@ def record(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
         f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
     )
-    tell(*(f"warning: {each}" for each in of_versions(asked.coverage)))
+    warn(*of_versions(asked.coverage))
     if reasons := unanswered(asked) + unusable(asked):
         fail(*reasons)

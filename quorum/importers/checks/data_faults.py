@@ -177,7 +177,7 @@ def _keys(file: SourceFile, found: DataFaults) -> list[str]:
     try:
         table = read_columns(file, ("key", "observed_at"))
     except ArchiveError as error:
-        found.files.append(FileFound(name, str(error).partition(": ")[2]))
+        found.files.append(FileFound(name, error.without_path))
         return []
     at = table["observed_at"].to_numpy()
     late = int(np.count_nonzero(np.diff(at) < 0))
@@ -221,7 +221,7 @@ def _measured(about: Mapping[str, Any], source: str, table: pa.Table, calendar: 
     try:
         found.clock_skew_ms = clock_skew_ms([at - occurred])
     except ArchiveError as error:
-        found.clock_note = str(error).partition(";")[0]
+        found.clock_note = error.problem
     if found.kind in MARKET_KINDS:
         found.gaps, found.outliers = _measures(found.kind, table, calendar)
     return found

@@ -20,8 +20,11 @@ MIXED_UP_BARS = 8
 """An instrument's columns are mixed up if its prices lie on one side of the range more often than on the other, by
 over that share of its bars and by at least this many. Settlement prices fall on both sides.
 """
-FAR = "lies impossibly far outside low to high"
-MIXED_UP = "lies outside low to high in most bars, so the columns may be mixed up, or only some of them adjusted"
+FAR = "the open or close lies impossibly far outside low to high"
+MIXED_UP = (
+    "the open or close lies outside low to high in most bars, so the columns may be mixed up, or only some of them"
+    " adjusted"
+)
 
 
 def widen_ranges(batch: ImportBatch) -> None:
@@ -57,7 +60,7 @@ def widen_ranges(batch: ImportBatch) -> None:
     for reason, mask in ((MIXED_UP, is_outside & is_suspect), (FAR, is_outside & ~is_suspect)):
         if mask.any():
             examples = batch.examples(np.flatnonzero(mask), describe)
-            batch.report.drop(f"the open or close {reason}", int(mask.sum()), *examples)
+            batch.report.drop(reason, int(mask.sum()), *examples)
     table = set_column(batch.table, "high", pa.array(new_high))
     batch.table = set_column(table, "low", pa.array(new_low)).filter(~is_outside)
 

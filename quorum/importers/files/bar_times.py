@@ -13,7 +13,7 @@ from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.clues import shared_calendar
 from quorum.importers.files.column_mapping import Picked
 from quorum.importers.files.column_types import sample
-from quorum.importers.files.settings import MissingOptionError
+from quorum.importers.files.settings import MissingOptionError, missing_column
 from quorum.importers.files.timestamps import (
     ROUND_NS,
     SATURDAY,
@@ -70,7 +70,7 @@ def bar_times(picked: Picked, times: RowTimes, batch: ImportBatch, subject: RowI
         opened[~is_missing], closed[~is_missing] = _days(picked, readable, batch, subject)
         is_close = batch.settings.time_is == "close" or batch.vendor.dates_close
     elif readable.are_dates:
-        raise ArchiveError("bars shorter than a day need a time of day; name its column with --map time_of_day=COLUMN")
+        raise missing_column("bars shorter than a day need a time of day", "time_of_day", "name its column with")
     else:
         at = in_utc(readable, batch, subject).to_numpy()
         opened[~is_missing], closed[~is_missing] = _around(at, batch, is_close=_end_sessions(at, batch))

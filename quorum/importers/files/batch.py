@@ -158,10 +158,9 @@ def clock_skew_ms(latencies: list[np.ndarray]) -> int:
     least = witnesses[0] if witnesses[-1] - witnesses[0] <= GLITCH_NS else witnesses[-1]
     skew_ms = max(0, -int(least // NS_PER_MS))
     if skew_ms > MAX_FOUND_SKEW_MS:
-        raise ArchiveError(
-            f"receive times are {skew_ms / 1_000:,.0f} s before the events, which no clock error explains; check"
-            " --tz, or set --clock-skew"
-        )
+        problem = f"receive times are {skew_ms / 1_000:,.0f} s before the events, which no clock error explains"
+        message = f"{problem}; check --tz, or set --clock-skew"
+        raise ArchiveError(message, code="clock_skew", problem=problem, skew_ms=skew_ms)
     return skew_ms
 
 

@@ -17,6 +17,7 @@ from quorum.importers.files.column_types import floats, mostly, strings
 from quorum.importers.files.file_names import symbol_in
 from quorum.importers.files.headerless import YEAR_OR_MONTH, named_by_values, time_column
 from quorum.importers.files.raw_tables import ROW
+from quorum.importers.files.settings import missing_column, wrong_mapping
 from quorum.importers.files.time_zones import times_of_rows, zone_column
 from quorum.importers.files.units import PENCE, fraction_in, is_ambiguous, is_money, multiple_in
 from quorum.importers.files.wide_tables import stacked, stacked_closes, symbol_columns
@@ -74,7 +75,7 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
     batch.used.add("mapping")
     for field, name in mapping.items():
         if name not in table.column_names:
-            raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
+            raise wrong_mapping(field, f"the file has no such column; it has {_list(table)}", name)
     table = _with_dates_renamed(table, mapping)
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
     guessed = named_by_values(table) if is_unnamed else {}
@@ -100,12 +101,11 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
     if not (are_closes or _is_complete(kind, named)):
         missing = [field for field in REQUIRED[kind] if field not in named]
         missing = ["close"] if missing == list(OHLC) else missing
-        raise ArchiveError(
-            f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
-            f" --map {missing[0]}=COLUMN{', or use `quorum import series`' if wanted == 'auto' else ''}"
-        )
+        problem = f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}"
+        error = missing_column(problem, missing[0], "name each as in")
+        raise error.reworded(f"{error}, or use `quorum import series`") if wanted == "auto" else error
     if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, ZONE, "symbol"}:
-        raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
+        raise wrong_mapping(min(unknown), f"{kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     names = set(map(plain, table.column_names))
     _refuse_order_book_changes(table, named, batch)
     _find_times(table, named, batch)
@@ -267,7 +267,7 @@ def _find_times(table: pa.Table, named: dict[str, str], batch: ImportBatch) -> N
     if not named.get("ts") and "observed_at" not in named:
         named["ts"] = "" if batch.kind in TEXT_KINDS else time_column(table)
     if not named.get("ts") and ("ts" in named or batch.kind not in ("trades", "quotes")):
-        raise ArchiveError(f"no time column among {_list(table)}; name it with --map ts=COLUMN")
+        raise missing_column(f"no time column among {_list(table)}", "ts")
 
     # A column `hour` that was derived from a whole time, as a feature for a model, must not be added to it.
     if clock and "ts" in named and CLOCK not in named:

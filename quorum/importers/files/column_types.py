@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from quorum.archive import lazy_compute as pc
 from quorum.archive.local_times import to_utc
+from quorum.importers.files.settings import missing_column
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
@@ -85,7 +86,7 @@ def times(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
     if pa.types.is_date(column.type):
         return _as_ns(pc.cast(column, pa.timestamp("s")), tz)
     if pa.types.is_boolean(column.type) or pa.types.is_nested(column.type):
-        raise ArchiveError(f"the time column contains {column.type}, not times; name another with --map ts=COLUMN")
+        raise missing_column(f"the time column contains {column.type}, not times", "ts", "name another with")
     return _epoch(column)
 
 

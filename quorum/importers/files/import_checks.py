@@ -21,6 +21,7 @@ MAX_DIFFERING = 0.01
 """Share of the bars that two files may disagree on, besides one, such as the last bar of the older download."""
 MANY_REPEATS = 0.2
 """Share of repeated ids from which a column of symbols or times has probably been overlooked."""
+USE_RAW_CLOSE = "use the raw close (`Close` beside `Adj Close`), or adjust all four prices"
 ANY_SYMBOL = ", or use --symbol '*' if they mean the same"
 
 
@@ -114,17 +115,23 @@ def _check_losses(report: ImportReport, max_lost_pct: float) -> None:
         reason, most = max(losses.items(), key=lambda item: item[1].rows)
         allow = f", or accept the loss with --max-lost-pct {-(-100 * lost // wanted)}" if report.rows_kept else ""
         remedy = "correct the file or the options"
-        if reason.endswith(MIXED_UP):
-            remedy = "use the raw close (`Close` beside `Adj Close`), or adjust all four prices"
+        loss = "invalid"
+        if reason == MIXED_UP:
+            loss = "mixed_up"
+            remedy = USE_RAW_CLOSE
             allow = ""  # what would remain is no history of prices
         elif reason == CONFLICT and most.rows < MANY_REPEATS * wanted:
+            loss = "conflict"
             remedy = "remove the wrong rows"
         elif reason == CONFLICT:
+            loss = "many_conflicts"
             remedy = "name what tells them apart with --map symbol=COLUMN or --map time_of_day=COLUMN"
-        raise ArchiveError(
+        problem = (
             f"{printable(report.source)}: {lost:,} of {wanted:,} rows would be lost, {most.rows:,} of them for one"
-            f" reason: {reason} ({most.example}); nothing was written, so {remedy}{allow}"
+            f" reason: {reason} ({most.example})"
         )
+        message = f"{problem}; nothing was written, so {remedy}{allow}"
+        raise ArchiveError(message, code="rows_lost", problem=problem, loss=loss, lost=lost, rows=wanted)
 
 
 def _check_currency(report: ImportReport) -> None:

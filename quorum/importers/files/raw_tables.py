@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 from quorum.archive.import_report import PLACEHOLDER, ImportReport
 from quorum.archive.parquet import read_parquet
 from quorum.connectors.external_data import try_decode
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import missing_package
 from quorum.files.size_limits import check_unpacked, lines, unzipped
 from quorum.importers.files.column_names import SYNONYMS, ZONES, plain
 from quorum.importers.files.csv_layout import SAMPLE_BYTES, layout_of
@@ -170,7 +170,7 @@ def _from_dbn(data: bytes) -> bytes:
     try:
         import databento_dbn as dbn  # noqa: PLC0415 - an extra
     except ImportError:
-        raise ArchiveError(not_installed("databento_dbn")) from None
+        raise missing_package(ArchiveError, "databento_dbn") from None
     text = io.BytesIO()
     try:
         transcoder = dbn.Transcoder(text, dbn.Encoding("csv"), dbn.Compression("none"), map_symbols=True)

@@ -269,8 +269,7 @@ def read_batches(path: Path, root: Path, settings: ImportSettings) -> list[Impor
             if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):
                 raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")  # noqa: TRY301
     except ArchiveError as error:
-        if not str(error).startswith(str(path)):
-            error.args = (f"{path}: {error}",)
+        error.in_file(path)
         raise
     except (*UNREADABLE, pa.ArrowException) as error:
         raise ArchiveError(f"{path}: cannot be read: {printable(str(error))}") from None

@@ -12,11 +12,10 @@ from quorum.importers.files.file_names import ENDINGS
 from quorum.importers.files.numbers import is_blank, numbers, unreadable
 from quorum.importers.files.periods import periods
 from quorum.importers.files.raw_tables import ROW
-from quorum.importers.files.settings import check_key
+from quorum.importers.files.settings import check_key, missing_column
 from quorum.importers.files.symbols import MAX_NAMED, instruments, of_symbol
 from quorum.importers.files.timestamps import RowInstruments, event_times, row_times
 from quorum.schemas.base import MARKET
-from quorum.schemas.errors import ArchiveError
 
 
 def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
@@ -86,7 +85,7 @@ def _numeric_columns(cells: Picked, batch: ImportBatch) -> Picked:
             left_out.append(printable(f"{name} ({sample(unread)[0][:40]!r})"))
     if not found:
         such = f", only {', '.join(left_out[:MAX_NAMED])}" if left_out else ""
-        raise ArchiveError(f"has no column of numbers{such}; name it with --map value=COLUMN")
+        raise missing_column(f"has no column of numbers{such}", "value")
     if left_out:
         batch.note(f"columns that cannot be read as numbers are left out: {', '.join(left_out)}")
     return found

@@ -93,11 +93,26 @@ class MissingOptionError(ArchiveError):
 
     def __init__(self, problem: str, field: str, examples: str, choices: tuple[str, ...] = ()) -> None:
         """`field` is that of `ImportSettings`. `examples` are possible values in words, and `choices` all of them."""
-        super().__init__(f"{problem}; set {_OPTIONAL[field][0]}: {examples}")
+        option = _OPTIONAL[field][0]
+        super().__init__(
+            f"{problem}; set {option}: {examples}", problem=problem, option=option.removeprefix("--"), examples=examples
+        )
         self.field = field
         self.examples = examples
         self.choices = choices
-        self.option = _OPTIONAL[field][0]
+        self.option = option
+
+
+def missing_column(problem: str, column: str, remedy: str = "name it with") -> ArchiveError:
+    """Return the error for a table in which the importer finds nothing to read as `column`, which is its own name."""
+    message = f"{problem}; {remedy} --map {column}=COLUMN"
+    return ArchiveError(message, code="missing_column", problem=problem, column=column)
+
+
+def wrong_mapping(column: str, problem: str, mapped_to: str = "") -> ArchiveError:
+    """Return the error for an entry of `--map`."""
+    entry = f"{column}={mapped_to}" if mapped_to else column
+    return ArchiveError(f"--map {entry}: {problem}", code="wrong_option", problem=problem, option="map", given=entry)
 
 
 def check_options(settings: ImportSettings) -> None:
@@ -135,7 +150,9 @@ def parse_interval(text: str) -> int:
 def check_key(name: str, option: str) -> str:
     """Return `name` unchanged if it is a valid event key. Otherwise raise ArchiveError, which names the `option`."""
     if not name or len(name) > MAX_NAME_CHARS or re.search(UNPRINTABLE_IN_NAME, name) or name != name.strip():
-        raise ArchiveError(f"{option} {name!r}: must be a name of 1 to {MAX_NAME_CHARS} printable characters")
+        problem = f"must be a name of 1 to {MAX_NAME_CHARS} printable characters"
+        facts = {"problem": problem, "option": option.removeprefix("--"), "given": repr(name)}
+        raise ArchiveError(f"{option} {name!r}: {problem}", code="wrong_option", **facts)
     return name
 
 

@@ -94,9 +94,9 @@ def _reading(path: Path) -> Iterator[ImportBatch]:
     except FileNotFoundError:
         raise BookError(f"{path}: no such file") from None
     except ArchiveError as error:
-        problem, option, _ = str(error).partition("; set --")  # an import's options do not exist here
-        raise BookError(
-            f"{path}: {problem}{'; write dates as 2024-01-31 and numbers as 1234.5' * bool(option)}"
-        ) from None
+        message = error.without_path
+        if error.code == "missing_option":  # an import's options do not exist here
+            message = f"{error.problem}; write dates as 2024-01-31 and numbers as 1234.5"
+        raise BookError(message, code=error.code).in_file(path) from None
     except (*UNREADABLE, pa.ArrowException) as error:
         raise BookError(f"{path}: cannot be read: {printable(str(error))}") from None

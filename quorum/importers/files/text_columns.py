@@ -15,7 +15,7 @@ from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_names import CLOCK, CONTENT, SYNONYMS, ZONE, plain
 from quorum.importers.files.column_types import is_text, mostly, sample, strings
 from quorum.importers.files.raw_tables import ROW
-from quorum.importers.files.settings import ImportSettings, MissingOptionError
+from quorum.importers.files.settings import ImportSettings, MissingOptionError, missing_column, wrong_mapping
 from quorum.importers.files.text_keys import are_symbols
 from quorum.importers.files.text_layouts import is_prose
 from quorum.importers.files.text_names import IN_SOURCE, OF_FORUMS, POSSIBLE_KEY
@@ -23,7 +23,6 @@ from quorum.importers.files.text_times import FINVIZ_CLOCK, TWEET_ADDRESS
 from quorum.importers.files.time_zones import zone_column
 from quorum.importers.files.written_times import TIME_OF_DAY, has_compact_dates, is_date, read_times
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.errors import ArchiveError
 
 Named = dict[str, str]
 """The file's column for each of ours."""
@@ -92,14 +91,14 @@ def text_columns(table: pa.Table, batch: ImportBatch) -> Named:
     batch.used.add("mapping")
     for field, name in told.items():
         if name not in table.column_names:
-            raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {listed}")
+            raise wrong_mapping(field, f"the file has no such column; it has {listed}", name)
     free = table.drop_columns(list({ROW, *told.values()}))
     named = _content(free, told)
     if not named:
-        raise ArchiveError(f"no column of texts among {listed}; name it with --map text=COLUMN")
+        raise missing_column(f"no column of texts among {listed}", "text")
     kind = batch.report.kind = _kind(free, named, batch)
     if unknown := told.keys() - {*SYNONYMS[kind], CLOCK, ZONE, "symbol"}:
-        raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
+        raise wrong_mapping(min(unknown), f"{kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     free = free.select([name for name in free.column_names if name not in named.values()])
     named = {"ts": _time(free)} | named | _details(free, kind)
     if kind == "news":
@@ -109,7 +108,7 @@ def text_columns(table: pa.Table, batch: ImportBatch) -> Named:
     if named["ts"]:
         named = _rest_of_time(free, table[named["ts"]]) | named
     elif not (named["url"] and kind == "tweets" and mostly(table[named["url"]], TWEET_ADDRESS)):
-        raise ArchiveError(f"no time column among {listed}; name it with --map ts=COLUMN")
+        raise missing_column(f"no time column among {listed}", "ts")
     named |= _other_prose(free, named, batch)
     if renamed := [
         f"{field} from {printable(name)}" for field, name in named.items() if plain(name) not in (field, "")

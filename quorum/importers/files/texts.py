@@ -14,7 +14,7 @@ from quorum.importers.files.column_mapping import Picked
 from quorum.importers.files.column_types import booleans, integers, is_text, strings
 from quorum.importers.files.numbers import numbers, unreadable
 from quorum.importers.files.raw_tables import ROW
-from quorum.importers.files.settings import check_key
+from quorum.importers.files.settings import check_key, missing_column
 from quorum.importers.files.timestamps import event_times, row_times
 from quorum.schemas.errors import ArchiveError
 
@@ -34,11 +34,10 @@ def text_batch(picked: Picked, batch: ImportBatch, first_key: FirstKey | None = 
     batch.report.rows_read = rows + batch.report.rows_dropped - batch.report.copies
     batch.used.add("key")
     if not settings.key and "key" not in picked:
-        raise ArchiveError(
-            "the file does not say what its texts are about; set --key, as in --key BTC, or --map key=COLUMN"
-        )
+        raise missing_column("the file does not say what its texts are about", "key", "set --key, as in --key BTC, or")
     if not settings.source and author not in picked:
-        raise ArchiveError("the file has no author or publisher; set --source")
+        problem = "the file has no author or publisher"
+        raise ArchiveError(f"{problem}; set --source", code="missing_source", problem=problem)
     absent = pa.chunked_array([pa.nulls(rows)])
     columns = {"key": pa.repeat(check_key(settings.key, "--key"), rows) if settings.key else strings(picked["key"])}
     columns |= {name: strings(picked.get(name, absent)).fill_null("") for name in (author, "text", "url")}

@@ -20,6 +20,7 @@ from quorum.importers.files.column_names import OHLC, SYNONYMS, plain
 from quorum.importers.files.column_types import mostly, sample, strings
 from quorum.importers.files.numbers import is_blank, numbers
 from quorum.importers.files.raw_tables import ROW
+from quorum.importers.files.settings import missing_column
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.currencies import NATIONAL
 from quorum.schemas.errors import ArchiveError
@@ -102,11 +103,12 @@ def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int,
     read = {name: np.where(each == 0, np.nan, each) for name, each in read.items()}  # some write 0 before a listing
     values = {name: each[~np.isnan(each)] for name, each in read.items() if not np.isnan(each).all()}
     if not values:
-        raise ArchiveError("has no column of prices; name it with --map close=COLUMN")
+        raise missing_column("has no column of prices", "close")
     if name := next((name for name, each in values.items() if _are_returns(each)), ""):
-        raise ArchiveError(
-            f"{printable(name)} looks like returns or another series, not like prices; use `quorum import series`, or"
-            " name a column of prices with --map close=COLUMN"
+        raise missing_column(
+            f"{printable(name)} looks like returns or another series, not like prices",
+            "close",
+            "use `quorum import series`, or name a column of prices with",
         )
     if batch.settings.kind == "auto" and (doubt := _doubt(values, step_ns, batch.report.source)):
         raise ArchiveError(

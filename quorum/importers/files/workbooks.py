@@ -66,7 +66,7 @@ def _texts(data: bytes, path: Path) -> Iterator[tuple[str, str | None]]:
             for row in cells.iter_rows(preserve_errors=True) if cells.height else ():
                 written = [each.value if isinstance(each, calamine.CellError) else _written(each) for each in row]
                 size += writer.writerow(written)
-                check_unpacked(f"{path}, sheet {title}", size, len(data))
+                check_unpacked(path, size, len(data), f"sheet {title}")
             yield sheet.name, text.getvalue()
     except calamine.PasswordError:
         raise ArchiveError("is a workbook with a password; save it without one") from None

@@ -16,6 +16,7 @@ from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.local_times import to_utc
 from quorum.importers.files.column_types import SAMPLE, integers, is_numeric, is_text, mostly, sample, strings, times
 from quorum.importers.files.date_order import MONTHS_PER_YEAR, days_of
+from quorum.importers.files.settings import missing_column
 from quorum.importers.files.time_spellings import (
     ABSENT,
     AFTERNOON,
@@ -26,7 +27,6 @@ from quorum.importers.files.time_spellings import (
     spelling_of,
 )
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
-from quorum.schemas.errors import ArchiveError
 
 TIME_OF_DAY = r"^(\D{0,3}\d\d?[:h]\d\d(:\d\d([.,:]\d+)?)?(\D*| ?\D*[+-][\d:]+)|\d{1,6})$"
 _ISO = r"^\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d\d)?)?$"
@@ -241,9 +241,10 @@ def _spreadsheet_days(text: pa.ChunkedArray) -> Reading:
     weekdays = pc.day_of_week(dates.drop_null()).to_numpy()
     if mostly(text, _SPREADSHEET_DAY) and len(weekdays) >= SAMPLE and np.mean(weekdays >= SATURDAY) < 1 / 50:
         return Reading(_typed(dates), assumption="dates are read as a spreadsheet's numbers of days")
-    raise ArchiveError(  # 45299.59 may as well be seconds since midnight
-        f"times such as {sample(text)[0]!r} may be a spreadsheet's numbers of days; format their column as dates"
-        " and save the file again, or name another with --map ts=COLUMN"
+    raise missing_column(  # 45299.59 may as well be seconds since midnight
+        f"times such as {sample(text)[0]!r} may be a spreadsheet's numbers of days",
+        "ts",
+        "format their column as dates and save the file again, or name another with",
     )
 
 

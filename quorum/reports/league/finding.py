@@ -52,8 +52,8 @@ def finding_of(rows: Sequence[Evidence], tries: int, *, is_live: bool) -> str:
     first = f"{_listed(skilled)} {'has' if len(skilled) == 1 else 'have'} shown skill"
     if losing := [each for each in skilled if each.following <= 0]:
         first += f", but following {_listed(losing)} has not paid after costs and the bill"
-    if first.startswith("the vote"):
-        first = f"T{first[1:]}"
+    if skilled[0].entrant.name.partition(" ")[0] == VOTE_NAME:  # a model's own name keeps its case
+        first = first[0].upper() + first[1:]
     return " ".join([f"{first}.", *_vote_against_best(judged, tries)])
 
 

@@ -103,13 +103,16 @@ class ComparedRuns(msgspec.Struct, frozen=True):
     settings: list[SettingPair]
     metrics: list[MetricPair]
     caveats: list[str]
+    pair_caveats: list[str]
+    """Those of `caveats` that concern the comparison, and not one of the runs."""
 
 
 def compare(a: Finished, b: Finished) -> ComparedRuns:
     """Return the differences between two runs."""
     metrics = _metric_pairs(a.summary.shown_metrics, b.summary.shown_metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
-    return ComparedRuns(setting_pairs(a, b), metrics, [*_unlike(a.summary, b.summary), *own])
+    of_pair = list(_unlike(a.summary, b.summary))
+    return ComparedRuns(setting_pairs(a, b), metrics, [*of_pair, *own], of_pair)
 
 
 def setting_pairs(a: Finished, b: Finished) -> list[SettingPair]:

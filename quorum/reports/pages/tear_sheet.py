@@ -48,6 +48,8 @@ class Tile(msgspec.Struct, frozen=True):
     label: str
     value: str
     detail: str
+    is_return: bool = False
+    """Whether it is a return of the book, which is colored by its sign."""
 
 
 class Measure(msgspec.Struct, frozen=True, kw_only=True):
@@ -257,9 +259,16 @@ def _tiles(summary: Summary) -> Iterator[Tile]:
     error = own["sharpe_standard_error"]
     won = own["win_rate_pct"]
     exposure = f"{measured(own['gross_exposure_pct'], '%')} invested"
-    yield Tile("Return", percent(own["total_return_pct"]), exposure if cagr is None else f"CAGR {percent(cagr)}")
+    yield Tile(
+        "Return",
+        percent(own["total_return_pct"]),
+        exposure if cagr is None else f"CAGR {percent(cagr)}",
+        is_return=True,
+    )
     if summary.pessimistic_return_pct is not None:
-        yield Tile("Pessimistic fills", percent(summary.pessimistic_return_pct), "same trades, worse prices")
+        yield Tile(
+            "Pessimistic fills", percent(summary.pessimistic_return_pct), "same trades, worse prices", is_return=True
+        )
     yield Tile("Buy and hold", percent(held["total_return_pct"]), f"drawdown {measured(held['max_drawdown_pct'], '%')}")
     yield Tile(
         "Max drawdown", measured(own["max_drawdown_pct"], "%"), f"for {measured(own['max_drawdown_days'], 'days')}"

@@ -20,6 +20,7 @@ from quorum.runs.time_span import parse_span
 from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.errors import BookError
+from quorum.schemas.mismatch import Mismatch
 
 
 def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
@@ -32,16 +33,18 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
         refuse_logins(matrix)
         periods = _periods(matrix)
         varied = {
-            name: parse_vary(f"{name}={values}")[1] if isinstance(values, str) else values
+            name: parse_vary(f"{name}={values}", "parameter")[1] if isinstance(values, str) else values
             for name, values in matrix.parameters.items()
         }
         settings = settings_of(varied)
         others = [*chain(matrix.search.parameters if matrix.search else (), *matrix.models.values())]
         check_comparable(others)
-    except (InvalidFileError, msgspec.ValidationError, BookError) as error:
-        reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
-        hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/results.md"
-        raise BookError(f"{path}: {reason}; {hint}") from None
+    except msgspec.ValidationError as error:
+        mismatch = Mismatch.of(error)
+        hint = f"use one of {', '.join(get_args(RankBy))}" if mismatch.place == "rank_by" else "see docs/results.md"
+        raise BookError(f"{mismatch.sentence}; {hint}", code=mismatch.code).in_file(path) from None
+    except (InvalidFileError, BookError) as error:
+        raise BookError(f"{error}; see docs/results.md").in_file(path) from None
     check_not_varied(overrides, [*varied, *others])
     books = {}
     built = []

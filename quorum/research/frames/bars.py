@@ -1,6 +1,5 @@
 """Checks a table of bars, once in a process, and tells which bar each of its rows has become."""
 
-import re
 from functools import cached_property
 from typing import Any
 
@@ -14,6 +13,7 @@ from quorum.books.fitting import fitted_to_inventory
 from quorum.books.starter import book_yaml
 from quorum.files.strict_yaml import parse_yaml
 from quorum.importers.checks.inventory import Inventory
+from quorum.importers.files.import_checks import USE_RAW_CLOSE
 from quorum.importers.files.raw_tables import ROW
 from quorum.importers.files.settings import ImportSettings
 from quorum.importers.files.time_zones import stated_times
@@ -72,7 +72,7 @@ class ImportedBars:
         try:
             checked = checked_bars(table.cast(schema), digest, settings)
         except ArchiveError as error:
-            raise ArchiveError(_for_frames(str(error))) from None
+            raise _for_frames(error) from None
         batch = checked.batch
         report = batch.report
         findings = findings_in_words("bars", report.losses, report.widened)
@@ -137,14 +137,26 @@ class ImportedBars:
         return rows[order], bars[bars >= 0][order]
 
 
-def _for_frames(problem: str) -> str:
-    """Return an importer's message with remedies that suit a data frame, and not a file."""
-    problem = problem.replace("correct the file or the options", "correct or remove those rows")
-    problem = problem.replace("name it with --map ts=COLUMN", "give it an index of times")
-    problem = re.sub(r", or accept the loss with --max-lost-pct \d+", "", problem)
-    problem = re.sub(r"set --(interval|time-format): .*", "give it an index of evenly spaced times", problem)
-    problem = re.sub(r"set --tz: .*", "give it an index of times with their zone", problem)
-    return re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
+def _for_frames(error: ArchiveError) -> ArchiveError:
+    """Return an importer's error with a remedy that suits a data frame, and not a file."""
+    match error.code, error.facts:
+        case "rows_lost", {"loss": "mixed_up"}:
+            remedy = f"nothing was written, so {USE_RAW_CLOSE}"
+        case "rows_lost", {"loss": "conflict" | "many_conflicts"}:
+            remedy = "nothing was written, so remove the wrong rows"
+        case "rows_lost", _:
+            remedy = "nothing was written, so correct or remove those rows"
+        case "missing_column", {"column": "ts" | "time_of_day"}:
+            remedy = "give it an index of times"
+        case "missing_column", {"column": column}:
+            remedy = f"call one column `{column}`"
+        case "missing_option", {"option": "interval" | "time-format"}:
+            remedy = "give it an index of evenly spaced times"
+        case "missing_option", {"option": "tz"}:
+            remedy = "give it an index of times with their zone"
+        case _:
+            return error
+    return error.reworded(f"{error.problem}; {remedy}")
 
 
 def _are_sundays(labels: Labels) -> bool:

@@ -89,7 +89,7 @@ def locate(error: BaseException, file: str, when: str) -> None:
     if isinstance(error, SystemExit):
         raise StrategyAnswerError(f"{file}, {when}: {described(error)}; return an answer instead of exiting") from error
     if isinstance(error, StrategyAnswerError):
-        error.args = (f"{file}, {when}: {error}",)
+        error.reworded(f"{file}, {when}: {error}")
     else:
         error.add_note(f"{file} failed {when}.")
 
@@ -103,4 +103,4 @@ def as_book_error(file: str) -> Iterator[None]:
         raise
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever the file raises
         advice = advice_on(error)
-        raise BookError(f"{file}: {described(error)}{advice and f'; {advice}'}") from None
+        raise BookError(f"{described(error)}{advice and f'; {advice}'}", code="code_failed").in_file(file) from None

@@ -20,6 +20,7 @@ from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookResumed, HistoryGiven
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised
@@ -279,6 +280,7 @@ class StrategyRunner:
         self._earlier = before
         self.host = None
 
+        problem: Exception | str
         try:
             problem = self._reason_not_to_load(desk.book)
             if not problem:
@@ -286,7 +288,7 @@ class StrategyRunner:
                 self._earlier = None
                 return
         except Exception as error:  # noqa: BLE001 - whatever the file raises
-            problem = self._logged(error)
+            problem = error
 
         if desk.book.strategy.is_hosted:
             self._fail(desk, problem)
@@ -339,19 +341,21 @@ class StrategyRunner:
             code = desk.book.strategy.code
             file = code.file if code else str(desk.book.strategy.rule)
             self._forget(TargetsStated)
-            self._owe(desk, StrategyFailed, file=file, error=self._logged(error).removeprefix(f"{file}: "))
+            self._owe(desk, StrategyFailed, file=file, error=self._logged(error, file))
 
     def _fail_risk_file(self, desk: Desk, error: Exception | str) -> None:
         """Queue a request to halt the book because its risk file has failed, unless it already has."""
         if not self._state.has_risk_file_failed and (code := desk.book.risk.code):
             self._state.has_risk_file_failed = True
-            reason = f"{code.file}: {self._logged(error).removeprefix(f'{code.file}: ')}"
+            reason = f"{code.file}: {self._logged(error, code.file)}"
             self._owe(desk, HaltRequested, reason=reason[:MAX_NOTE_CHARS], is_failure=True)
 
-    def _logged(self, error: Exception | str) -> str:
-        """Log an exception in full, and return what a topic may show of it."""
+    def _logged(self, error: Exception | str, file: str) -> str:
+        """Log an exception in full, and return what a topic may show of it, beside the name of the failing `file`."""
         if isinstance(error, Exception):
             log.error("a book's code has failed", exc_info=error, extra={"book": self.running.name})
+            if isinstance(error, QuorumError) and error.facts.get("path") == file:
+                error.reworded(error.without_path)
             error = for_topic(error)
         return error[:MAX_NOTE_CHARS]
 

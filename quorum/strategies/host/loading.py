@@ -81,17 +81,21 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
     found = [each for each in defined.values() if isinstance(each, Definition) and each.role in roles]
     classes = [each for each in defined.values() if isinstance(each, type)]
     if not found and any(hasattr(each, method) for each in classes for method in _OF_OTHER_ENGINES):
-        raise BookError(f"{code.file}: {PORTING}")
+        raise BookError(PORTING).in_file(code.file)
     if len(found) != 1:
-        raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
+        raise BookError(f"has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one").in_file(
+            code.file
+        )
     (strategy,) = found
 
     returns_weights = getattr(strategy, "weights", strategy.role == "portfolio")
     if returns_weights != code.has_portfolio:
         mark = "@columns(weights=True)" if strategy.role == "columns" else "@portfolio"
-        raise BookError(f"{code.file}: a line must begin with `{mark}` if, and only if, it marks the strategy")
+        raise BookError(f"a line must begin with `{mark}` if, and only if, it marks the strategy").in_file(code.file)
     if any(f"{name}[bar.instrument]" in code.source for name in re.findall(r"(\w+)\s*=\s*across\(", code.source)):
-        raise BookError(f"{code.file}: `bar.instrument` is no place in `across`; take the own value as a parameter too")
+        raise BookError("`bar.instrument` is no place in `across`; take the own value as a parameter too").in_file(
+            code.file
+        )
     return strategy
 
 
@@ -104,7 +108,9 @@ def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
     if code := book.strategy.code:
         defined = load(code)
         if checks_in(defined) and code != book.risk.code:
-            raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
+            raise BookError("its @risk_check and @breaker functions run only if it is named as risk.code").in_file(
+                code.file
+            )
         return rule_in(code, defined)
     if book.strategy.rule != "ema_cross":
         return None

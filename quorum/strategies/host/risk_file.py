@@ -53,7 +53,7 @@ class RiskFile:
         self._desk = desk
         self._functions = checks_in(defined)
         if not 1 <= len(self._functions) <= MAX_CHECKS:
-            raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
+            raise BookError(f"mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker").in_file(code.file)
         self._file = code.file
         self.state = Watched(float(valuation.equity(desk)), float(valuation.equity(desk)))
 

@@ -279,6 +279,11 @@ def _shared_admin(kafka: Kafka) -> AdminClient:
     return admin
 
 
+def missing_topics_error(kafka: Kafka, names: list[str]) -> KafkaError:
+    """Return the error for missing topics. `names` include the namespace."""
+    return KafkaError(missing_topics_message(kafka, names), code="missing_topics", topics=names)
+
+
 def missing_topics_message(kafka: Kafka, names: Iterable[str]) -> str:
     """Return the error message for missing topics. `names` include the namespace."""
     return (

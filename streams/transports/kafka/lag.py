@@ -8,7 +8,7 @@ from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS
-from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster, missing_topics_message
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT, TOPIC_NOT_AUTHORIZED, Cluster, missing_topics_error
 from quorum.streams.transports.kafka.failover import offset_in_answer
 from quorum.streams.transports.kafka.permissions import Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka
@@ -37,7 +37,7 @@ def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = T
             partition_counts |= cluster.request_with_failover(count_partitions, timeout_s)
         except KafkaException as error:
             full_names = set(map(kafka.name, partition_counts))
-            raise KafkaError(_why_no_offsets(kafka, cluster, full_names, error)) from None
+            raise _why_no_offsets(kafka, cluster, full_names, error) from None
 
     return [(topic, partition) for topic, count in partition_counts.items() for partition in range(count)]
 
@@ -77,21 +77,22 @@ def bounds_of(
         )
     except KafkaException as error:
         topics = {query.topic for query in queries.values()}
-        raise KafkaError(_why_no_offsets(kafka, cluster, topics, error)) from None
+        raise _why_no_offsets(kafka, cluster, topics, error) from None
 
 
-def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> str:
+def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> KafkaError:
     """Return why a request for the offsets of `topics` failed: a missing right or topic, the login, or no answer."""
     address = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
     error_codes = cluster.topic_errors(topics)
     if missing_rights := [Right.to_read(name) for name, code in error_codes.items() if code == TOPIC_NOT_AUTHORIZED]:
-        return missing_rights_message(kafka, missing_rights)
+        return KafkaError(missing_rights_message(kafka, missing_rights))
     if absent_topics := [name for name, code in error_codes.items() if code == TOPIC_ABSENT]:
-        return missing_topics_message(kafka, absent_topics)
-    return cluster.why_login_refused() or (
+        return missing_topics_error(kafka, absent_topics)
+    no_answer = (
         f"Kafka at {address} does not answer ({error.args[0].str()}); check that the broker runs, and that "
         "QUORUM_KAFKA_SECURITY matches"
     )
+    return KafkaError(cluster.why_login_refused() or no_answer)
 
 
 def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:

@@ -164,7 +164,7 @@ def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
     if isinstance(error, KafkaException | LogError):
         with suppress(KafkaError):  # invalid settings, which `reason` reports
             if absent_topics := Cluster(kafka).absent(topic.name for topic in TOPICS):
-                about_topics = missing_topics_message(kafka, absent_topics)
-                if about_topics not in reason:
-                    return f"{about_topics} (the failure: {reason})"
+                is_said = isinstance(error, LogError) and error.facts.get("topics") == absent_topics
+                if not is_said:
+                    return f"{missing_topics_message(kafka, absent_topics)} (the failure: {reason})"
     return reason

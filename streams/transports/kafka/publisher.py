@@ -15,7 +15,7 @@ from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF, topic_for
 from quorum.schemas.wire import headers_of, key_of
-from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT_ERRORS, missing_topics_message
+from quorum.streams.transports.kafka.cluster import TOPIC_ABSENT_ERRORS, missing_topics_error
 from quorum.streams.transports.kafka.permissions import Right, missing_rights_message
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
@@ -143,7 +143,7 @@ class KafkaPublisher:
         if isinstance(failure, Code) and failure.code() in _NOT_AUTHORIZED and self._undelivered:
             raise KafkaError(missing_rights_message(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
         if isinstance(failure, Code) and failure.code() in TOPIC_ABSENT_ERRORS and self._undelivered:
-            raise KafkaError(missing_topics_message(self._kafka, [str(self._undelivered.topic())]))
+            raise missing_topics_error(self._kafka, [str(self._undelivered.topic())])
         raise KafkaError(f"the broker did not accept some events: {failure}")
 
     @contextmanager

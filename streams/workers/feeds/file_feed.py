@@ -23,7 +23,7 @@ from quorum.connectors.feeds.texts import TextPublisher, text_event
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_mapping import pick
 from quorum.importers.files.raw_tables import ROW, record_table
-from quorum.importers.files.settings import ImportSettings, MissingOptionError
+from quorum.importers.files.settings import ImportSettings
 from quorum.importers.files.text_keys import one_row_per_key
 from quorum.importers.files.text_times import with_publication_times
 from quorum.importers.files.texts import FirstKey, text_batch
@@ -213,11 +213,26 @@ class Files:
 
 def _reason_of(error: Exception) -> str:
     """Return why the importer has refused a row, in the terms of a feed."""
-    if isinstance(error, MissingOptionError) and error.field == "time_format":  # a feed has no such setting
-        return "ts is missing or cannot be read; write it as 2024-01-31T09:30:00Z"
+    if not isinstance(error, ArchiveError):
+        return "a value is not valid text"
 
-    # The importer's messages name command-line options, which are plain settings here.
-    return str(error).replace("--", "") if isinstance(error, ArchiveError) else "a value is not valid text"
+    # The importer's remedies name command-line options, which are plain settings here.
+    match error.code, error.facts:
+        case "missing_option", {"option": "time-format"}:  # a feed has no such setting
+            return "ts is missing or cannot be read; write it as 2024-01-31T09:30:00Z"
+        case "missing_option", {"option": setting, "examples": examples}:
+            remedy = f"set {setting}: {examples}"
+        case "missing_column", {"column": "key"}:
+            remedy = "set key, as in key BTC, or map key=COLUMN"
+        case "missing_column", {"column": column}:
+            remedy = f"name it with map {column}=COLUMN"
+        case "missing_source", _:
+            remedy = "set source"
+        case "wrong_option", {"option": setting, "given": given}:
+            return f"{setting} {given}: {error.problem}"
+        case _:
+            return str(error)
+    return f"{error.problem}; {remedy}"
 
 
 def _parse_lines(

@@ -1,4 +1,4 @@
-// Calls the JSON API. A failure is an ApiError with a sentence for the reader.
+// Calls the JSON API. A failure is an ApiError: a sentence for the reader, and a code and facts for the page.
 
 import { query } from "reports/lib/route.js";
 
@@ -6,10 +6,14 @@ const MAX_CACHED = 40;
 const TIMEOUT_MS = 300_000;
 const cache = new Map();
 
+/** Return a problem that has nothing but its sentence. */
+export const problemOf = (detail) => ({ detail, code: "error", facts: {} });
+
 export class ApiError extends Error {
-  /** `status` is the HTTP status, or 0 if no answer came. */
-  constructor(message, status) {
-    super(message);
+  /** `status` is the HTTP status, or 0 if no answer came. `problem` is the body of the answer. */
+  constructor(status, problem) {
+    super(problem.detail);
+    this.problem = problem;
     this.status = status;
     this.isDisconnected = [0, 401, 502, 504].includes(status);
   }
@@ -26,10 +30,10 @@ export const bookPath = (book, what) => `/books/${encodeURIComponent(book)}/${wh
 export const apiUrl = (path, parameters = {}) => `/api/v1${path}${query(parameters)}`;
 
 async function request(url, options) {
-  const fail = () => Promise.reject(new ApiError("The server does not answer", 0));
+  const fail = () => Promise.reject(new ApiError(0, problemOf("The server does not answer")));
   const response = await fetch(url, options).catch(fail);
   const body = response.headers.get("content-type")?.includes("json") ? await response.json().catch(fail) : null;
-  if (!response.ok) throw new ApiError(body?.detail ?? `The server answered ${response.status}`, response.status);
+  if (!response.ok) throw new ApiError(response.status, { ...problemOf(`The server answered ${response.status}`), ...body });
   return body;
 }
 

@@ -90,3 +90,6 @@ export function labelsOf(paths, taken = []) {
   return new Map([...alike].flatMap(([label, own]) =>
     own.map((path, n) => [path, own.length > 1 || taken.includes(label) ? `${label} (${n + 1})` : label])));
 }
+
+/** Show each setting or option that a sentence names by its label. The sentence may be worded in any way. */
+export const withLabels = (sentence, labels) => sentence.replace(/[\w-]+(\.[\w-]+)*/g, (word) => labels.get(word) ?? word);

@@ -44,7 +44,7 @@ export async function comparePage(route) {
 }
 
 /** Aligning two logs takes seconds, so the rest of the page does not wait for it. */
-function differences({ key, ids: [a, b], warnings }, offset) {
+function differences({ key, ids: [a, b] }, offset) {
   if (aligned.key !== key || aligned.offset !== offset) {
     const asked = (aligned = { key, offset, result: aligned.key === key ? aligned.result : null });
     get("/compare", { a, b, offset, limit: PAGE })
@@ -57,7 +57,7 @@ function differences({ key, ids: [a, b], warnings }, offset) {
   const counts = `${format.count(result.differing_events)} events differ, ${format.count(result.equal_events)} are equal`;
   return [
     card(["First difference", caption(counts)],
-      caveats(result.caveats.filter((sentence) => !warnings.flat().some((shown) => sentence.endsWith(shown)))),
+      caveats(result.pair_caveats),
       first ? list([first]) : empty("No event differs."),
     ),
     consequences.length > 0 && card("What came of it", list(consequences)),

@@ -9,7 +9,7 @@ import { tint } from "reports/parts/heat-map.js";
 import { callsCard, chosenRow, leagueCard } from "reports/parts/league.js";
 import { dataTable } from "reports/parts/table.js";
 import { apiUrl, bookName, post, recent } from "../lib/api.js";
-import { labelsOf, valueLabel } from "../lib/labels.js";
+import { labelsOf, valueLabel, withLabels } from "../lib/labels.js";
 import { canKeep, checkServer, server } from "../parts/frame.js";
 import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { editButton, noteOf } from "../parts/result-label.js";
@@ -70,7 +70,7 @@ export async function studyPage(route) {
     ["Proved", { value: (row) => (hasResult(row) ? row.is_proved : null), show: (is) => (is ? "yes" : "no") }],
     ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
-  const labelled = (sentence) => sentence.replace(/^\S+/, (first) => labels.get(first) ?? first);
+  const labelled = (sentence) => withLabels(sentence, labels);
   const how = open
     ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
     : prose(study.is_replayable

@@ -66,12 +66,12 @@ export async function check(draft) {
   const request = requestOf(draft);
   const asked = JSON.stringify(request);
   if (asked === draft.asked && draft.form && !draft.isStale) return draft.checking;
-  if (asked !== draft.asked || !draft.form) draft.failure = "";
+  if (asked !== draft.asked || !draft.form) draft.failure = null;
   const accept = (answer) => draft.checking === checking && Object.assign(draft, answer);
   const checking = post(apiUrl("/drafts"), request).then(
     (form) => accept({ form, answered: asked }),
     (error) => {
-      accept({ answered: null, ...(error.isDisconnected ? { isStale: true } : { failure: error.message }) });
+      accept({ answered: null, ...(error.isDisconnected ? { isStale: true } : { failure: error.problem }) });
       if (error.isDisconnected) throw error;
     },
   );

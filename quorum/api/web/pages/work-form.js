@@ -19,18 +19,15 @@ export const labelsIn = (draft) =>
 export function modelsHint(missing, hasSome) {
   if (hasSome) return null;
   const keys = prose("These voters are free. For language models, start the server with `OPENAI_API_KEY` or `ANTHROPIC_API_KEY`");
-  return missing ? [caption(keys, ", after this command:"), commandLine(missing.replace(/^.*?; run /, ""))] : caption(keys, ".");
+  return missing ? [caption(keys, ", after this command:"), commandLine(missing)] : caption(keys, ".");
 }
 
 const BAR_LENGTHS_S = [60, 300, 900, 1800, 3600, 14400, 86400, 604800];
 
-/** Return the field that an error is about, if it names one. A setting that was changed is the likelier cause. */
-export function subjectOf(sentence, known, edited) {
-  const words = sentence.match(/\w+(\.\w+)*/g) ?? [];
-  const own = sentence.match(/^(?:body\.)?(name|end|max_usd)\b/)?.[1];
-  const isNamed = (path) => words.some((word) => path === word || path.endsWith(`.${word}`));
-  const placed = known.find((path) => sentence.endsWith(`at \`${path}\``));
-  return own ?? placed ?? edited.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
+/** Return what a form shows of a problem: the `field` that it is about, if that is among `known`, and its sentence. */
+export function errorOf({ detail, code, facts }, known) {
+  const setting = code === "invalid_request" ? facts.place.at(-1) : facts.setting?.replace(/\[(\d+)\]/g, ".$1");
+  return known.includes(setting) ? { field: setting, sentence: facts.problem ?? detail } : { sentence: detail };
 }
 
 /** Build a labelled input, or a list if it has `choices`. It shows `error` if that is about it. */
@@ -47,7 +44,7 @@ export function entry({ id, label, value, about, was, choices, spell = String, e
       ? h("select", shared, choices.map((choice) => h("option", { value: choice }, spell(choice) || "not set")))
       : h("input", { ...shared, autocomplete: "off", ...attributes }),
     h("div.about", { id: `${id}-about` },
-      isWrong && alarm(prose(error.sentence.replace(`, at \`${id}\``, "").replace(/^(body\.)?(name|max_usd): /, ""))),
+      isWrong && alarm(prose(error.sentence)),
       about && caption(was != null && h("b", `Was ${spell(was) || "not set"}. `), prose(about)),
     ),
   );

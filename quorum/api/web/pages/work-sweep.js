@@ -3,8 +3,9 @@
 import { h } from "reports/lib/dom.js";
 import * as format from "reports/lib/format.js";
 import { alarm, button, caption, card, prose, select } from "reports/parts/basics.js";
+import { withLabels } from "../lib/labels.js";
 import { changed, chosenRule, requestOf } from "./work-draft.js";
-import { entry, labelsIn } from "./work-form.js";
+import { entry, errorOf, labelsIn } from "./work-form.js";
 
 /** They switch a whole section on, or choose which models are paid. */
 const FIXED = ["rag", "analysts.screen", "consensus.fallback"];
@@ -20,7 +21,7 @@ function suggested({ setting, type, choices }, value) {
 }
 
 export function sweepCard(draft) {
-  const { form: { options, featured, errors, swept }, vary } = draft;
+  const { form: { options, featured, problems, swept }, vary } = draft;
   const [labels, varied] = [labelsIn(draft), variedIn(draft)];
   const main = featured.flatMap((id) => options.settings.filter(({ setting }) => setting === id));
   const offered = [...new Set([...chosenRule(draft).parameters, ...main, ...options.settings])]
@@ -30,9 +31,9 @@ export function sweepCard(draft) {
     if (option) vary[id] = suggested(option, Number(draft.settings[id] ?? option.value));
     changed();
   }
-  const sentence = varied.length > 0 && !errors.replay && errors.sweep;
-  const wrong = sentence && varied.find((id) => sentence.includes(id));
-  const error = wrong && { field: `vary-${wrong}`, sentence: sentence.replace(`, at \`${wrong}\``, "").replaceAll(wrong, labels.get(wrong)) };
+  const problem = varied.length > 0 && !problems.replay && problems.sweep;
+  const { field: wrong, sentence } = problem ? errorOf(problem, varied) : {};
+  const error = wrong && { field: `vary-${wrong}`, sentence: withLabels(sentence, new Map([[wrong, labels.get(wrong)]])) };
   const values = (id) => h("div.varied", { key: id },
     entry({
       id: `vary-${id}`, label: [h("span.unseen", "Values of "), labels.get(id), id === "features.bar_s" && ", seconds"], value: vary[id], error,

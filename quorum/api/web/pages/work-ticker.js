@@ -4,6 +4,7 @@ import { h } from "reports/lib/dom.js";
 import { refresh } from "reports/lib/route.js";
 import { button, caption, name, select } from "reports/parts/basics.js";
 import { apiUrl, post } from "../lib/api.js";
+import { withLabels } from "../lib/labels.js";
 import { remembered } from "../lib/remembered.js";
 import { failure, jobList, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
@@ -11,7 +12,8 @@ import { entry, modelsHint, voterLabel } from "./work-form.js";
 
 const request = remembered("quorum-ticker", { ticker: "", start: "", end: "", models: [] });
 const state = { isBusy: false, sentence: "" };
-const reworded = (sentence) => sentence.replace(/^--ticker /, "");
+const LABELS = new Map([["--ticker", "ticker"]]);
+const reworded = (sentence) => withLabels(sentence, LABELS);
 
 async function download(event) {
   event.preventDefault();
@@ -20,7 +22,7 @@ async function download(event) {
   try {
     await awaitBase(async () => whenEnded(await post(apiUrl("/tickers"), { ...request, ticker: request.ticker.trim() })));
   } catch (error) {
-    const isMisspelled = error.message.startsWith("body.ticker");
+    const isMisspelled = error.problem?.code === "invalid_request" && error.problem.facts.place.at(-1) === "ticker";
     state.sentence = isMisspelled ? "Write a stock like NVDA, or a coin like SOL/USD." : reworded(error.message);
   }
   state.isBusy = false;

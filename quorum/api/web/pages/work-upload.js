@@ -4,6 +4,7 @@ import { h } from "reports/lib/dom.js";
 import { current, refresh } from "reports/lib/route.js";
 import { button, caption, name } from "reports/parts/basics.js";
 import { apiUrl, send } from "../lib/api.js";
+import { withLabels } from "../lib/labels.js";
 import { remembered } from "../lib/remembered.js";
 import { failure, jobList, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
@@ -33,10 +34,10 @@ const labelOf = (option) => Object.hasOwn(OPTIONS, idOf(option)) && OPTIONS[idOf
 /** Files can join data that a page has imported or downloaded. */
 export const canBeJoined = (base) => Boolean(base?.startsWith("archives/")) && !base.endsWith(".yaml");
 
+const UPLOAD_FOLDER = /uploads\/[\w-]+\//g;
+const LABELS = new Map(Object.entries(OPTIONS).map(([id, [label]]) => [`--${id.replaceAll("_", "-")}`, `“${label}”`]));
 /** Call each option by its label, and each file by its own name. */
-const reworded = (sentence) => sentence
-  .replace(/uploads\/[\w-]+\//g, "")
-  .replace(/(?<![\w-])--([a-z-]+)/g, (flag, option) => (labelOf(option) ? `“${labelOf(option)}”` : flag));
+const reworded = (sentence) => withLabels(sentence.replace(UPLOAD_FOLDER, ""), LABELS);
 
 /** Import the files in `body`, or those of an earlier job, and return the data that they have become. */
 async function start(request, body) {

@@ -4,13 +4,13 @@ import { h } from "reports/lib/dom.js";
 import * as format from "reports/lib/format.js";
 import { adjust, current, go, refresh, url } from "reports/lib/route.js";
 import { button, caption, card, folded, heading, prose, select } from "reports/parts/basics.js";
-import { apiUrl, get, post } from "../lib/api.js";
+import { apiUrl, get, post, problemOf } from "../lib/api.js";
 import { canKeep, checkServer, may, server, showLost } from "../parts/frame.js";
 import { bookChoices } from "../parts/glance.js";
 import { commandLine, failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { equityCard, metricsTable, overlayOf, settingsTable } from "../parts/overlay.js";
 import { actionButton, changed, check, draftOf, isArriving, isReady, requestOf, reset, startFrom } from "./work-draft.js";
-import { entry, instrumentChoice, labelsIn, modelsCard, ruleCard, settingsCard, subjectOf } from "./work-form.js";
+import { entry, errorOf, instrumentChoice, labelsIn, modelsCard, ruleCard, settingsCard } from "./work-form.js";
 import { sweepCard, variedIn } from "./work-sweep.js";
 import { tickerForm } from "./work-ticker.js";
 import { canBeJoined, importFiles, uploadArea } from "./work-upload.js";
@@ -69,10 +69,10 @@ async function workbench(base, isRun, jobs, data, missing) {
   const isFirst = !draft.form;
   const [results] = await Promise.all([resultsCard(jobs), check(draft)]);
   if (isFirst && draft.form) await check(draft); // only the form tells how the choices from before a reload are sent
-  if (!draft.form) return [draft.failure && card(["Run", button("Reset", () => reset(draft))], failure(draft.failure)), data?.()];
-  const sentence = draft.failure || draft.form.errors.replay;
-  const known = [...draft.form.options.settings.map((each) => each.setting), ...Object.keys(draft.settings)];
-  draft.error = sentence && { sentence, field: subjectOf(sentence, known, Object.keys(draft.settings)) };
+  if (!draft.form) return [draft.failure && card(["Run", button("Reset", () => reset(draft))], failure(draft.failure.detail)), data?.()];
+  const problem = draft.failure || draft.form.problems.replay;
+  const known = [...Object.keys(OWN_FIELDS), ...draft.form.options.settings.map((each) => each.setting), ...Object.keys(draft.settings)];
+  draft.error = problem && errorOf(problem, known);
   const listed = own.filter((job) => job === latest || job.status === "running");
   return h("div.bench",
     h("div.stack", data?.(draft), ruleCard(draft), modelsCard(draft, missing), settingsCard(draft)),
@@ -135,7 +135,7 @@ async function start(draft, action) {
   const [{ base, isRun }, before, request] = [draft, current(), requestOf(draft)];
   const isStillHere = () => ["page", "base", "book"].every((part) => current()[part] === before[part]);
   const show = (route) => isStillHere() && location.assign(url(route));
-  Object.assign(draft, { isBusy: true, failure: "" }); // from now on, a second click does nothing
+  Object.assign(draft, { isBusy: true, failure: null }); // from now on, a second click does nothing
   changed();
   try {
     let result;
@@ -153,7 +153,7 @@ async function start(draft, action) {
     if (result && action === "replay" && isRun) show({ page: "compare", runs: `${base},${result}` });
   } catch (error) {
     if (error.isDisconnected) showLost(error); // if the job has started after all, the list of jobs will show it
-    else draft.failure = error.message;
+    else draft.failure = error.problem ?? problemOf(error.message);
   }
   Object.assign(draft, { isBusy: false, isStale: true });
   refresh();

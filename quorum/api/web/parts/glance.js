@@ -10,7 +10,6 @@ import { commandButton } from "./command.js";
 import { moneyOf, server } from "./frame.js";
 
 const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };
-const AGE = /(?<=^no clock entry) for [^;]*/;
 const OUT_OF_DATE = {
   "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. `quorum status` has the details.",
   behind: "The desk is behind its journal, so these figures are out of date.",
@@ -49,7 +48,7 @@ export function healthAlarm(health) {
     `Prices are stale or missing, so equity may be wrong and exits may be late: ${health.stale.join(", ")}.`;
   const unknown = !health.positions_known &&
     "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook.md#lost-topic.";
-  const advice = health.state === "no worker" && `This book is down: ${health.reason.replace(AGE, "")}.`;
+  const advice = health.state === "no worker" && `This book is down: ${health.reason}.`;
   const problems = [advice, OUT_OF_DATE[health.state], unknown, stale].filter(Boolean);
   return problems.length > 0 && alarm(prose(problems.join(" ")));
 }

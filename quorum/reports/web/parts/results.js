@@ -18,8 +18,7 @@ const FINDINGS = {
 /** Build what a run opens on. */
 export function resultOverview(sheet) {
   const { luck, costs, remarks } = sheet.result;
-  const isReturn = (label) => label === "Return" || label.startsWith("Pessimistic");
-  const headline = ({ label, value, detail }) => tile(label, h("span", { class: isReturn(label) && SIGNS[value[0]] }, value), detail);
+  const headline = ({ label, value, detail, is_return }) => tile(label, h("span", { class: is_return && SIGNS[value[0]] }, value), detail);
   const shown = [...remarks.caveats, ...remarks.other_caveats];
   const rest = shown.splice(remarks.caveats.length || 1); // a routine caveat is shown if there is no other
   const others = [...rest, ...remarks.assumptions];

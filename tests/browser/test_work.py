@@ -25,6 +25,7 @@ from tests.support.browser.working import demo, drop, page, run_jobs_after, toy,
 from tests.support.cli.commands import quorum
 from tests.support.cli.tickers import sources
 from tests.support.connectors.models.stubmodel import stub_model
+from tests.support.nonsense import NONSENSE, garble_errors
 from tests.support.patience import wait_for
 
 __all__ = ["demo", "page", "toy", "workbench"]
@@ -178,6 +179,20 @@ def test_questions_are_estimated_and_then_paid_for_once_within_the_amount(toy: P
         assert (rest["over_budget"], rest["recorded"]) == (0, capped["asked"])
         assert stub.calls == capped["calls"] + rest["calls"]
         assert float(capped["cost_usd"]) + float(rest["cost_usd"]) <= most_usd
+
+
+def test_an_error_stands_at_its_field_whatever_it_says(toy: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    garble_errors(monkeypatch)
+    visit(toy, "new", base="toy.yaml")
+    for field, wrong in (("risk.order_pct", "-1"), ("name", "No Name")):
+        entry = toy.locator(f'input[id="{field}"]').first
+        right = entry.input_value()
+        entry.fill(wrong)
+        expect(entry).to_have_attribute("aria-invalid", "true")
+        expect(toy.locator(f'[id="{field}-about"]').first).to_contain_text(NONSENSE)
+        expect(card(toy, "Run").locator("button.primary")).to_be_disabled()
+        entry.fill(right)
+        expect(card(toy, "Run").locator("button.primary")).to_be_enabled()
 
 
 def test_a_phone_shows_the_end_of_a_long_name(toy: Page) -> None:

@@ -8,7 +8,7 @@ is canceled, because a desk whose journal was restored may not know it.
 from collections.abc import Iterable, Sequence
 
 from quorum.agents.executor.messages import Request, original_of
-from quorum.schemas.base import Event, derived_event
+from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, RequestCopied
@@ -62,7 +62,7 @@ def recover(
             copied.append(original)
             if original.id not in surviving:
                 unreported_loss = original
-        elif isinstance(event, DifferenceFound) and event.text == LOST:
+        elif _is_report_of_loss(event):
             unreported_loss = None
 
     request_by_id = {request.id: surviving.get(request.id, request) for request in (*copied, *requests)}
@@ -79,6 +79,13 @@ def recover(
     if unreported_loss is not None:
         reports.append(_event_about(DifferenceFound, unreported_loss, now, about="order", text=LOST, advice=ADVICE))
     return [*in_decided_order, *cancels], reports
+
+
+def _is_report_of_loss(event: Event) -> bool:
+    """Return whether `recover` has written this event. No other `DifferenceFound` has such an id."""
+    if not isinstance(event, DifferenceFound):
+        return False
+    return event.id == derived_id(event.cause, DifferenceFound.__name__, event.occurred_at)
 
 
 def _event_about[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:

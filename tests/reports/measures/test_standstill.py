@@ -172,7 +172,7 @@ def reached(action: str) -> Observation:
             "3 questions ended without a signal because 2 of 3 voters (vader, finance) had no text to read; import",
         ),
         (
-            failed("BUY", "timeout: 30 s", "timeout"),
+            failed("BUY", "timeout", "timeout"),
             "3 questions ended without a signal because 2 of 3 voters (finance, trend) gave no answer (timeout); low",
         ),
         (reached("HOLD"), "3 of 3 questions ended in HOLD; check consensus.min_confidence."),

@@ -124,7 +124,7 @@ def refusal(
         retry_after_s=wait_s if is_temporary else 0.0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_complaint else "",
         code=what,
-        http_status=status,
+        http_status=int(status),
     )
 
 

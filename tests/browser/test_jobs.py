@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from quorum.api.security.credentials import USUAL
 from quorum.books.files import load_book
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import command_for
 from quorum.runs.rundir import RunDir
 from tests.support.api.prices import daily_csv
 from tests.support.api.serving import Server
@@ -264,7 +264,7 @@ def test_the_examples_are_offered_and_a_changed_copy_stays_beside_them(page: Pag
 def test_an_import_that_lacks_an_extra_shows_the_whole_command(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    command = not_installed("databento_dbn").partition("; run ")[2]
+    command = command_for("databento_dbn")
     run_jobs_after("sys.modules['databento_dbn'] = None", tmp_path, monkeypatch)
     drop(page, b"DBN\x02" + bytes(100), "prices.dbn")
     expect(card(page, "Data").locator(".command pre").first).to_have_text(command)

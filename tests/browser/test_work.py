@@ -14,7 +14,7 @@ import yaml
 from playwright.sync_api import Page, Route, expect
 
 from quorum.books.files import load_book
-from quorum.connectors.extras import not_installed
+from quorum.connectors.extras import command_for
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.bar_defaults import of_bar_length
 from tests.support.api.prices import daily_csv
@@ -346,7 +346,7 @@ def test_an_unknown_ticker_gets_a_sentence_and_leaves_nothing(
 
 
 def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    command = not_installed("yfinance").partition("; run ")[2]
+    command = command_for("yfinance")
     run_jobs_after("sys.modules['yfinance'] = None", tmp_path, monkeypatch)
     page.get_by_label("Ticker", exact=True).fill("NVDA@yahoo")
     press(page, "Download")

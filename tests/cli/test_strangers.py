@@ -28,6 +28,7 @@ from quorum.replay.audit.replay import _table_difference
 from quorum.replay.provenance import this_provenance
 from quorum.schemas.errors import ArchiveError, StoreError
 from tests.support.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.support.error_codes import raises_code
 from tests.support.lake.lakes import START_NS, fill, segments, small_lake
 
 FREE = 1 << 20
@@ -104,7 +105,7 @@ def test_replay_rejects_a_decompression_bomb_in_the_archive(topic: str, column: 
 @pytest.mark.usefixtures("small")
 def test_an_audit_does_not_unpack_a_bomb_among_the_outputs(tmp_path: Path) -> None:
     (file := tmp_path / "equity.parquet").write_bytes(one_text_in_every_row())
-    with pytest.raises(ArchiveError, match="unpacks to more"):
+    with raises_code(ArchiveError, "unpacks_too_large"):
         _table_difference(file, file)
 
 

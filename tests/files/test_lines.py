@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from quorum.connectors.documents.files import DocumentFields, read_documents
 from quorum.files import size_limits
 from quorum.schemas.errors import ArchiveError
+from tests.support.error_codes import raises_code
 
 
 def read(lines: Iterable[bytes]) -> list[bytes | str]:
@@ -42,5 +43,5 @@ def test_packed_documents_have_the_limit_of_other_imports(tmp_path: Path, monkey
     path.write_bytes(gzip.compress('{"text": "Sales rose."}\r\n'.encode("utf-8-sig") + b" " * 1_000_000))
     assert [each.passages for each in read_documents(path, stated)] == [{1: "Sales rose."}]
     monkeypatch.setattr(size_limits, "FREE_BYTES", 0)
-    with pytest.raises(ArchiveError, match="unpacks to more than 100 times"):
+    with raises_code(ArchiveError, "unpacks_too_large"):
         list(read_documents(path, stated))

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from quorum.cli.ways_out import record_of
@@ -68,7 +69,7 @@ def provider(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server
             "consensus": {"agree": 1},
             "strategy": {"rule": "none"},
         }
-        (tmp_path / "book.yaml").write_text(yaml.safe_dump(pinned(book)))
+        (tmp_path / "book.yaml").write_text(yaml.safe_dump(to_builtins(pinned(book))))
         yield server
 
 
@@ -97,14 +98,14 @@ def test_a_run_counts_failures_by_their_reason(is_garbled, provider, tmp_path, m
     assert replay(tmp_path).code == 0
     summary = json.loads((tmp_path / "run" / "summary.json").read_text("utf-8"))
     assert list(summary["questions"]["silent"]["m"]) == ["refused"]
-    assert "CODE" in caveat_codes(summary)
+    assert "model_failed" in caveat_codes(summary)
     assert (NONSENSE in (tmp_path / "run" / "log" / "journal.jsonl").read_text("utf-8")) == is_garbled
 
 
 @pytest.mark.parametrize(
     ("draft", "code", "setting"),
     [
-        ({"settings": {"risk.order_pct": -1}}, "invalid_value", "risk.order_pct"),
+        ({"settings": {"risk.order_pct": -1}}, "out_of_bounds", "risk.order_pct"),
         ({"settings": {"risk.order_pct": "5%"}}, "not_a_number", "risk.order_pct"),
         ({"settings": {"risk.sizing": "much"}}, "invalid_choice", "risk.sizing"),
         ({"settings": {"risk.ordr_pct": 5}}, "unchangeable", "risk.ordr_pct"),

@@ -30,6 +30,7 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
+from tests.support.error_codes import raises_code
 from tests.support.replay.archives import BTC, DAY, bar, book, table
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
@@ -126,7 +127,7 @@ def test_audit_reproduces_an_agent_failure(tmp_path: Path, monkeypatch: pytest.M
 def test_a_full_disk_raises_a_readable_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     full = OSError(errno.ENOSPC, "No space left on device")
     monkeypatch.setattr(FileLog, "journal", _failing_at(40, full, FileLog.journal))
-    with pytest.raises(ArchiveError, match="cannot be written: No space left on device"):
+    with raises_code(ArchiveError, "unwritable"):
         _run(tmp_path)
 
 

@@ -233,11 +233,17 @@ def metadata(file: SourceFile, data: pa.Buffer | None = None) -> pq.FileMetaData
         raise unreadable(file, f"parquet of {file.kind}", error) from None
 
 
+def _missing_column(file: SourceFile, name: str) -> ArchiveError:
+    return ArchiveError(f"column {name} is missing", code="missing_column", column=name).in_file(file.place)
+
+
 def unreadable(file: SourceFile, form: str, error: Exception) -> ArchiveError:
     """Turn an error of Arrow, which may have several lines, into an ArchiveError of one sentence."""
     reason = " ".join(str(error).split()).rstrip(".")
     return ArchiveError(
-        f"cannot be read as {form}: {reason}; replace it with an intact copy or import it again"
+        f"cannot be read as {form}: {reason}; replace it with an intact copy or import it again",
+        code="unreadable",
+        form=form,
     ).in_file(file.place)
 
 
@@ -255,7 +261,7 @@ def _parquet(
     try:
         source = open_parquet(content, file.place, file.size, ["key", *texts], known)
     except KeyError:
-        raise ArchiveError("column key is missing").in_file(file.place) from None
+        raise _missing_column(file, "key") from None
     with source:
         names = with_depth(COLUMNS[file.kind]).names + ([OFFSET] if file.refused else [])
         for row, whole in read(source, names, row_filter, rows, opened):
@@ -355,7 +361,7 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
     if name not in table.column_names:
         if name in OPTIONAL:
             return pa.array([OPTIONAL[name]] * table.num_rows, kind)
-        raise ArchiveError(f"column {name} is missing").in_file(file.place)
+        raise _missing_column(file, name)
     column = table[name]
     if name == "event" and _plain(column.type) == pa.string():
         column = column.cast(kind)
@@ -367,5 +373,6 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
         if name in OPTIONAL:
             return column.fill_null(OPTIONAL[name])
         at = row + int(np.argmax(column.is_null().to_numpy())) + 1
-        raise ArchiveError(f"row {at:,}: {name} is missing").in_file(file.place)
+        error = ArchiveError(f"row {at:,}: {name} is missing", code="missing_value", row=at, column=name)
+        raise error.in_file(file.place)
     return column

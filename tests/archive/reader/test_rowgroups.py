@@ -14,6 +14,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.row_groups import RowFilter, groups, zones
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
+from tests.support.error_codes import raises_code
 from tests.support.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table, trade
 
 GROUP_ROWS = 10
@@ -144,7 +145,7 @@ def test_rejects_a_row_group_with_a_missing_key(tmp_path: Path) -> None:
     content = content.set_column(0, "key", pa.array([BTC, None, BTC]))
     pq.write_table(content, tmp_path / "own.parquet")
     assert zones(pq.read_metadata(tmp_path / "own.parquet"), "key") == [None]
-    with pytest.raises(ArchiveError, match="row 2: key is missing"):
+    with raises_code(ArchiveError, "missing_value", row=2, column="key"):
         sequence(open_archive(tmp_path / "own.parquet", book(BTC)))
 
 

@@ -17,6 +17,7 @@ from quorum.archive.reader.archive import Archive, open_archive
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
+from tests.support.error_codes import raises_code
 from tests.support.replay.archives import (
     BTC,
     DAY,
@@ -159,7 +160,7 @@ def test_reads_later_files_only_when_needed(tmp_path: Path, monkeypatch: pytest.
     last.write_bytes(b"not parquet")
     frames = open_archive(tmp_path, book(BTC)).frames()
     assert [len(next(frames)) for _ in range(7)] == [1] * 7
-    with pytest.raises(ArchiveError, match="cannot be read as parquet of trades"):
+    with raises_code(ArchiveError, "unreadable", form="parquet of trades"):
         list(frames)
 
 
@@ -255,10 +256,10 @@ def test_rejects_columns_with_another_type(tmp_path: Path) -> None:
 def test_reports_a_missing_column_or_value(tmp_path: Path) -> None:
     content = table("bars", [bar(BTC, 5), bar(BTC, 6)])
     place(tmp_path / "a", content.drop_columns(["volume"]))
-    with pytest.raises(ArchiveError, match="column volume is missing"):
+    with raises_code(ArchiveError, "missing_column", column="volume"):
         sequence(open_archive(tmp_path / "a", book(BTC)))
     place(tmp_path / "b", content.set_column(7, "close", pa.array([100.0, None])))
-    with pytest.raises(ArchiveError, match="row 2: close is missing"):
+    with raises_code(ArchiveError, "missing_value", row=2, column="close"):
         sequence(open_archive(tmp_path / "b", book(BTC)))
 
 

@@ -112,7 +112,7 @@ def test_sends_nothing_if_no_time_is_left(server: Server) -> None:
 
 def test_a_refused_connection_costs_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL_COMPREHEND", "http://127.0.0.1:9")
-    with pytest.raises(CallError, match="no connection") as caught:
+    with pytest.raises(CallError, check=lambda error: error.code == "no_connection") as caught:
         Comprehend().scores(["one"], PATIENCE_S)
     assert caught.value.reply.prompt_tokens == 0
 

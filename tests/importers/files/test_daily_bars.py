@@ -10,6 +10,7 @@ from quorum.connectors.external_data import utc
 from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.cli.markets import dates
+from tests.support.error_codes import raises_code
 from tests.support.importers.files.files import imported, rows, text_file
 
 HEADER = "date,open,high,low,close,volume"
@@ -56,7 +57,7 @@ def test_prices_are_found_by_the_start_or_end_of_their_names(tmp_path: Path, for
 
 @pytest.mark.parametrize("forms", [["Log{}"], ["{}One", "{}Two"]])
 def test_derived_or_ambiguous_prices_are_asked_for_as_those_of_bars(tmp_path: Path, forms: list[str]) -> None:
-    with pytest.raises(ArchiveError, match="--map close="):
+    with raises_code(ArchiveError, "missing_column", column="close"):
         report_of(tmp_path, (",".join([line] * len(forms)) for line in LINES), ",".join(map(header_like, forms)))
 
 

@@ -14,6 +14,7 @@ from quorum.importers.checks.data_faults import check_archive
 from quorum.importers.files.run import import_files, read_batches
 from quorum.importers.files.settings import ImportSettings, MissingOptionError
 from quorum.schemas.errors import ArchiveError
+from tests.support.error_codes import raises_code
 from tests.support.importers.files.files import contents, imported, rows, text_file, zip_file
 
 EXPORTS = """
@@ -125,7 +126,7 @@ def test_a_printed_table_is_refused(tmp_path: Path) -> None:
 
 def test_an_ambiguous_order_of_day_and_month_is_asked(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.csv", f"date,{OHLC}\n01/02/2024,1,1,1,1\n02/02/2024,1,1,1,1\n")
-    with pytest.raises(MissingOptionError, match="--time-format"):
+    with raises_code(MissingOptionError, "missing_option", option="time-format"):
         imported(path, ImportSettings())
 
 
@@ -151,7 +152,7 @@ def test_daily_bars_share_a_file_in_which_each_source_is_replaced_alone(tmp_path
 
 def test_a_renamed_ninjatrader_file_is_not_guessed_at(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.txt", b"20240102 143100;2;4;1;3;9\n20240102 143200;2;4;1;3;9\n")
-    with pytest.raises(ArchiveError, match="NinjaTrader or HistData; set --time-is"):
+    with raises_code(ArchiveError, "missing_option", option="time-is"):
         imported(path, ImportSettings(tz="UTC"))
     imported(path, ImportSettings(tz="UTC", time_is="close"))
     assert utc(rows(tmp_path / "archive", "bars")[0]["observed_at"]).startswith("2024-01-02T14:31")
@@ -188,5 +189,5 @@ def test_the_members_of_a_zip_share_its_limit(tmp_path: Path, monkeypatch: pytes
         return path
 
     assert len(read_batches(zipped(2), tmp_path, ImportSettings(instrument="A/USD@x"))) == 2
-    with pytest.raises(ArchiveError, match="unpacks to more"):
+    with raises_code(ArchiveError, "unpacks_too_large"):
         read_batches(zipped(8), tmp_path, ImportSettings(instrument="A/USD@x"))

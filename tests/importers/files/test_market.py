@@ -12,6 +12,7 @@ from quorum.connectors.external_data import utc
 from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import BarClosed
+from tests.support.error_codes import raises_code
 from tests.support.importers.files.files import (
     BARS,
     MINUTE,
@@ -140,7 +141,7 @@ def test_a_missing_column_is_reported_with_the_existing_ones(tmp_path: Path) -> 
 
 
 def test_a_single_bar_requires_an_explicit_interval(tmp_path: Path) -> None:
-    with pytest.raises(ArchiveError, match="the length of a single bar is unknown; set --interval"):
+    with raises_code(ArchiveError, "missing_option", option="interval"):
         imported(text_file(tmp_path / "b.csv", bar_lines(0)), BARS)
 
 
@@ -185,7 +186,7 @@ def test_rejects_order_book_changes(tmp_path: Path, side: str) -> None:
 
 def test_an_unknown_time_format_is_quoted_in_the_error(tmp_path: Path) -> None:
     path = text_file(tmp_path / "b.csv", "ts,open,high,low,close,volume\nnoon,1,1,1,1,1\n")
-    with pytest.raises(ArchiveError, match="'noon' cannot be read; set --time-format"):
+    with raises_code(ArchiveError, "missing_option", option="time-format"):
         imported(path, BARS)
 
 

@@ -133,7 +133,7 @@ NUMBERS = {
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
         VerdictFailed.prompt_tokens VerdictFailed.reply_tokens ModelCallEnded.prompt_tokens ModelCallEnded.reply_tokens
-        VerdictGiven.place VerdictFailed.place ModelCallStarted.place ToolCalled.place
+        VerdictGiven.place VerdictFailed.place ModelCallStarted.place ToolCalled.place VerdictFailed.http_status
         ModelCallEnded.latency_ms ModelCallStarted.step OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility

@@ -95,7 +95,7 @@ class NewFolder:
         if is_failed_write(error):
             raise self._failed(error) from None
         if isinstance(error, QuorumError) and len(error.args) == 1:
-            error.args = (self._named(str(error)),)
+            error.reworded(self._named(str(error)))
 
     def _locked(self) -> BinaryIO:
         path = self._aside / "lock"
@@ -136,7 +136,7 @@ class NewFolder:
 
     def _failed(self, error: OSError) -> ArchiveError:
         where = self._named(os.fsdecode(error.filename or self.out))
-        return ArchiveError(f"{where}: cannot be written: {error.strerror or error}")
+        return ArchiveError(f"cannot be written: {error.strerror or error}", code="unwritable").in_file(where)
 
     def _named(self, text: str) -> str:
         return text.replace(str(self.path), str(self.out))

@@ -53,7 +53,8 @@ def test_no_question_or_conversation_calls_during_a_wait(monkeypatch: pytest.Mon
     monkeypatch.setattr(client, "time", Mock(wraps=time, monotonic=lambda: sum(slept_s), sleep=slept_s.append))
     stub = Stub(refusal_in({}, 429, {"Retry-After": "40"}), GOOD_REPLY)
     desk = Desk(SETTINGS, stub)
-    held = Failure(reason="unavailable", detail="the provider limits the rate of calls (HTTP 429); calls wait for 40 s")
+    detail = "the provider limits the rate of calls (HTTP 429); calls wait for 40 s"
+    held = Failure(reason="unavailable", detail=detail, code="rate_limit", http_status=429)
     assert [desk.ask(30).said, desk.ask(41).said] == [held, held]
     call = desk.model_client.chat(
         question(), Chat(model="m", messages=[Message("user", "?")]), client.CallPosition(), 1, 30

@@ -113,14 +113,14 @@ class _Room:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome = "unavailable"
             error.detail = f"the model used up its {limit:,} tokens by thinking"
-            error.code = ""
+            error.code = None
             error.is_reworded = self.tokens > limit
         elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
             self.tokens = self._first
             error.may_retry = False
             error.outcome = "unavailable"
             error.detail = "the server cut the reply off early; give it a larger context"
-            error.code = ""
+            error.code = None
         elif "greater than `thinking.budget_tokens`" in error.complaint:  # Claude's least budget is our first limit
             self.tokens = self._most
             error.is_reworded = limit < self._most
@@ -415,7 +415,7 @@ def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()
 def failure_of(error: CallError | OverBudgetError) -> Failure:
     """Convert the error of a model call to the `Failure` that the voter reports instead of an opinion."""
     if isinstance(error, OverBudgetError):
-        code: FailCode = "needs_consent" if error.code == "needs_consent" else ""
+        code: FailCode | None = "needs_consent" if error.code == "needs_consent" else None
         return Failure(reason="over_budget", detail=str(error), code=code)
     reason: FailReason = "unavailable" if error.outcome == "throttled" else error.outcome
     return Failure(reason=reason, detail=tidied("title", error.detail), code=error.code, http_status=error.http_status)

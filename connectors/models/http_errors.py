@@ -132,14 +132,14 @@ def _cut_off() -> CallError:
     return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True, code="cut_off")
 
 
-def _account_problem(status: int, said: str) -> FailCode:
-    """Return which of `_ACCOUNT_PROBLEMS` an error reports, or an empty string."""
+def _account_problem(status: int, said: str) -> FailCode | None:
+    """Return which of `_ACCOUNT_PROBLEMS` an error reports, if any."""
     if status >= Status.INTERNAL_SERVER_ERROR:
-        return ""
+        return None
     # A limit on calls says nothing about the key, and no other status means a quota.
     impossible = "bad_key" if status == Status.TOO_MANY_REQUESTS else "day_used_up"
     found = (problem for problem, words in _ACCOUNT_PROBLEMS.items() if problem != impossible and words.search(said))
-    return next(found, "")
+    return next(found, None)
 
 
 def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:

@@ -92,7 +92,7 @@ class CallError(Exception):
     """Whether the next request will avoid what the service has objected to."""
     was_asked: bool = True
     """False if no time was left to make the call."""
-    code: FailCode = ""
+    code: FailCode | None = None
     """The case within `outcome`, where the caller acts on it. `detail` is only for people, and for the model."""
     http_status: int = 0
 
@@ -211,7 +211,7 @@ def reply_of(
         detail = f"The reply called {called}, but must call `{TOOL}` once and nothing else."
     else:
         return replace(reply, arguments=calls[0][1] if calls else text)
-    code: FailCode = "cut_off" if stop in CUTS else ""
+    code: FailCode | None = "cut_off" if stop in CUTS else None
     raise failed("unparsable", detail, may_retry=stop != "model_context_window_exceeded", code=code)
 
 

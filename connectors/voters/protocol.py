@@ -35,8 +35,8 @@ class Failure(Record, frozen=True, kw_only=True):
     reason: FailReason
     detail: str = ""
     """Explanation for people. Contains no secret and as little of a model's own text as possible."""
-    code: FailCode = ""
-    """The case within `reason`, for programs; empty if `reason` is all that is known."""
+    code: FailCode | None = None
+    """The case within `reason`, for programs; None if `reason` is all that is known."""
     http_status: int = 0
     """Status with which the provider refused the call; 0 if it sent none."""
 

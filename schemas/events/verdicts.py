@@ -60,7 +60,6 @@ REASON_CHARS = 600
 VotedWeights = Annotated[dict[Name, Score], FEW]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
 FailCode = Literal[
-    "",
     "bad_key",
     "no_login",
     "no_credit",
@@ -457,8 +456,8 @@ class VerdictFailed(ModelEvent, frozen=True, kw_only=True):
     model."""
     detail: Note = ""
     """Details of the failure, such as the provider's error message. They are for people, and may be reworded."""
-    code: FailCode = ""
-    """The case within `reason`, for programs; empty if `reason` is all that is known."""
+    code: FailCode | None = None
+    """The case within `reason`, for programs; null if `reason` is all that is known."""
     http_status: Count = 0
     """Status with which the provider refused the call; 0 if it sent none."""
     prompt_sha256: Label = ""

@@ -165,4 +165,4 @@ def test_a_missing_package_offers_its_command_even_from_within_another_error():
 def test_a_failure_that_was_stored_as_a_sentence_gets_todays_code(error, stored):
     today = replace(failed_like(failure_of(error), question(), 0), detail=stored)
     assert today.code
-    assert with_code(replace(today, code="", http_status=0)) == today
+    assert with_code(replace(today, code=None, http_status=0)) == today

@@ -167,6 +167,7 @@ def test_rejects_a_word_outside_the_fields_list(path: str) -> None:
         "AlertRaised.kind",
         "OrderRequested.auction",
         "Leg.at",
+        "VerdictFailed.code",
         "AdviceGiven.consensus",
     )
     (assert_accepted if is_optional else assert_refused)(path, None)

@@ -90,7 +90,5 @@ def strategy_settings(book: Book) -> object:
     """Return the settings that a book's targets depend on. If one changes, its strategy starts anew."""
     settings = book.strategy
     features = book.features
-    # The built-in crossover takes its periods from the features, and a vote on weights is the strategy itself.
-    ema_periods = (features.ema_fast, features.ema_slow) if settings.rule == "ema_cross" else None
-    weight_voters = book.votes_on_weights and voting_setup(book)
-    return settings.rule, settings.settings, features.bar_s, ema_periods, weight_voters
+    weight_voters = book.votes_on_weights and voting_setup(book)  # a vote on weights is the strategy itself
+    return settings.rule, settings.parameters(features), features.bar_s, weight_voters

@@ -209,15 +209,15 @@ def _round_trip_cost_bps(book: Book, instrument: InstrumentState) -> float:
 
 def _strategy_opinion(book: Book, instrument: InstrumentState) -> str:
     """Return the side that the strategy wants, for a prompt: `long`, `short`, `flat` or `undecided`."""
-    # The user's own code, or another program, has sent a target. If that is locked out, as after its position was
+    # The rule, or another program, has sent a target. If that is locked out, as after its position was
     # stopped out, it enters nothing and counts as flat.
-    if book.strategy.code or book.strategy.rule == "external":
+    if not book.strategy.follows_book_averages:
         signal = instrument.signal.latest_target
         if not signal:
             return "undecided"
         return "flat" if signal.is_locked_out else _SIDE_NAMES[signal.side]
 
-    # The moving averages stand in for a built-in strategy. They do not depend on fills, so books that differ only in
+    # The book's averages stand in for the rule's target. They do not depend on fills, so books that differ only in
     # their limits or stops ask the same questions, and share the recorded answers.
     market = instrument.market
     trend_side = sign(market.ema_fast - market.ema_slow)

@@ -143,9 +143,7 @@ def scale_indicators(market: MarketState, factor: float) -> None:
 
 def bars_needed(book: Book) -> int:
     """Return how many bars must close until the indicators that a book relies on have their full periods."""
-    if book.strategy.rule == "ema_cross":
-        return max(book.features.atr, book.features.ema_slow)
-    return book.features.atr
+    return max(book.features.atr, book.strategy.warm_up_bars(book.features))
 
 
 def measured_atr(book: Book, instrument: InstrumentState) -> Decimal:

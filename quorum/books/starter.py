@@ -25,6 +25,7 @@ from quorum.schemas.book.bar_defaults import DAY_MIN, LONG_BAR_MIN
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
+from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 
@@ -100,7 +101,7 @@ def book_yaml(
         has_portfolio = bool(rule)
     votes = bool(mode) or rule in ("", "portfolio_vote")
     text = _text(
-        *_account(name, fitted, archive, shorts_spot=not votes, has_averages=votes or rule == "ema_cross"),
+        *_account(name, fitted, archive, shorts_spot=not votes, has_averages=votes or rule == DEFAULT_RULE),
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
         *(_limits(fitted, has_portfolio=has_portfolio) if votes else [(NO_LIMITS, "")]),
@@ -108,7 +109,7 @@ def book_yaml(
     )
     with reading(Path(file)):  # it may have too many instruments
         written = defined(parse_yaml(text), fitted.definitions)
-    book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
+    book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": DEFAULT_RULE}})
     if full:
         values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
@@ -258,7 +259,7 @@ def _strategy(mode: str, rule: str) -> Iterator[Line]:
     """Yield the section `strategy`; without a mode, for a book that has no voters."""
     yield "strategy:", ""
     yield f"  mode: {mode or 'advisory'}", MODES.get(mode, "there are no voters, so the rule trades alone")
-    yield f"  rule: {_flow(rule or 'ema_cross')}", "a Python file, or a name from `quorum strategy list`"
+    yield f"  rule: {_flow(rule or DEFAULT_RULE)}", "a Python file, or a name from `quorum strategy list`"
     if rule:
         yield "  with: {}", "values for the rule's parameters"
     else:

@@ -202,11 +202,11 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def questions_follow_rule(self) -> bool:
-        """Whether questions show the current side (long, short or flat) of a strategy file.
+        """Whether questions show the current side (long, short or flat) of the rule's own target.
 
         That side depends on trading, because a stop or a rejected entry can change it.
         """
-        return self.shows("rule") and self.strategy.code is not None
+        return self.shows("rule") and self.strategy.is_hosted and not self.strategy.follows_book_averages
 
     @property
     def prompts(self) -> tuple[Prompt | None, ...]:

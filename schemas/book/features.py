@@ -17,11 +17,11 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     bar_s: Seconds = 60
     """Length of a bar, in seconds. Bars of this length are built from trades if the feed has none."""
     ema_fast: Count = 20
-    """Period of the fast exponential moving average (EMA), in bars. The rule `ema_cross` is long while the fast EMA is
+    """Period of the fast exponential moving average (EMA), in bars. The default rule is long while the fast EMA is
     above the slow EMA."""
     ema_slow: Count = 50
     """Period of the slow exponential moving average, in bars. It is also the warm-up: voters are first asked, and the
-    rule `ema_cross` first trades, after this many bars."""
+    default rule first trades, after this many bars."""
     rsi: Count = 14
     """Period of the relative strength index, in bars."""
     atr: Count = 14

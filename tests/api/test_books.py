@@ -124,7 +124,7 @@ def test_the_chart_adds_up_the_bars_and_marks_every_fill(client: httpx2.Client, 
 
 def test_why_not_names_the_warm_up_and_then_the_position(client: httpx2.Client, book: str, run: Path) -> None:
     fill = next(RunDir(run).events("journal", OrderFilled))
-    for seq, stages in ((5, ["data", "vote"]), (fill.seq - 1, ["venue"]), (fill.seq, ["position"])):
+    for seq, stages in ((5, ["data", "vote", "rule"]), (fill.seq - 1, ["venue"]), (fill.seq, ["position"])):
         assert [each["stage"] for each in get(client, book, "why-not", seq=seq)["instruments"][fill.key]] == stages
     assert get(client, book, "why-not", instrument=fill.key) == get(client, book, "why-not")
     assert get(client, book, "why-not", instrument="other")["instruments"] == {}

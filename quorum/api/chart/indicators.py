@@ -7,7 +7,7 @@ import ast
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 
@@ -32,9 +32,9 @@ from quorum.series.define import Definition, Series
 from quorum.series.graph import Graph, NodeInput
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.inputs import Parameters
-from quorum.strategies.host.loading import load_file, rule_in
+from quorum.strategies.host.loading import load_strategy
 from quorum.strategies.host.playback import Playback
-from quorum.strategies.library import built_in_name
+from quorum.strategies.library import built_in_name, file_of_rule
 from quorum.strategies.runtime import require_trusted
 
 MAX_ZONES = 150
@@ -68,6 +68,7 @@ NO_PRICES = frozenset("rsi mfi adx plus_di minus_di aroon stochastic stoch_rsi c
 COMBINING = frozenset("_add _subtract _multiply _divide crosses sign recent score".split())
 """The series that these combine are drawn too."""
 COLD = "Indicators start at the first price here. The rule had seen earlier ones, so its values may differ at first."
+WITHOUT_DIVIDENDS = "Indicators are drawn from the closes. The rule reinvests dividends, so its values differ."
 
 
 class DrawnIndicator(NamedTuple):
@@ -90,7 +91,7 @@ class ChartIndicators:
         self._is_live = is_live
         bar_s = self.book.features.bar_s
         self._names = tuple(each.id for each in self.book.instruments)
-        drawn, every_s = drawn_for(self.book)
+        drawn, every_s, self._reinvests_dividends = drawn_for(self.book)
         self._drawn = dict[str, DrawnIndicator]()
         self._notes = list[str]()
         for name, each in drawn.items():
@@ -124,6 +125,8 @@ class ChartIndicators:
                     for each in timeline.of(CorporateActionApplied)
                     if each.action == "dividend"
                 ]
+                if paid and self._reinvests_dividends and WITHOUT_DIVIDENDS not in self._notes:
+                    self._notes.append(WITHOUT_DIVIDENDS)
                 if len(frame):
                     bars = timeframe_of(timeline, self.instrument, self._every_s)
                     frame = without_splits(frame, splits)
@@ -250,16 +253,24 @@ def _kind(series: Series) -> str:
     return series.definition if isinstance(series.definition, str) else series.definition.name
 
 
-def drawn_for(book: Book) -> tuple[dict[str, DrawnIndicator], int]:
-    """Return the indicators to draw on a book's chart by name, and their bar length in seconds (0: the book's own).
+class Drawing(NamedTuple):
+    """What a book's chart shows of its rule."""
+
+    indicators: dict[str, DrawnIndicator]
+    every_s: int = 0
+    """Their bar length; 0 for the book's own."""
+    reinvests_dividends: bool = False
+    """Whether the rule reads `adjusted_close`. That drifts away from the candles, so `close` is drawn in its place."""
+
+
+def drawn_for(book: Book) -> Drawing:
+    """Return the indicators to draw on a book's chart, by name.
 
     Raises BookError if the strategy cannot be loaded.
     """
-    code = book.strategy.rule
-    features = book.features
-    if isinstance(code, str):
-        periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
-        return {label_of(ta.ema(each)): DrawnIndicator({"": ta.ema(each)}) for each in periods}, 0
+    code = file_of_rule(book.strategy.rule)
+    if code is None:
+        return Drawing({})
     if code.files is not None:
         raise BookError("the file of a model loads its libraries, so the server does not run it")
     if not built_in_name(code) and any(name.startswith(VENUE_PREFIX) for name in VARIABLES):
@@ -267,15 +278,25 @@ def drawn_for(book: Book) -> tuple[dict[str, DrawnIndicator], int]:
             "this process has a venue's keys, so it runs none of your code; use `quorum serve` without them"
         )
     require_trusted(code)
-    rule = rule_in(code, load_file(code))
-    given = Parameters.of(rule, book).values
+    rule = cast("Definition", load_strategy(book))
+    read = Parameters.of(rule, book).values
+    given = {name: _of_closes(value) for name, value in read.items()}
     drawn: dict[str, DrawnIndicator] = {}
     for name, value in given.items():
         is_cross = isinstance(value, Series) and _kind(value) == "crosses"
         for n, (label, each) in enumerate(_parts(value, name)):
             own = each._replace(guides=() if n or is_cross else tuple(_guides(code.source, rule, name, given)))
             drawn[label] = own if own.guides else drawn.get(label, own)
-    return drawn, rule.every_s
+    return Drawing(drawn, rule.every_s, reinvests_dividends=repr(given) != repr(read))
+
+
+def _of_closes(value: object) -> object:
+    """Return a parameter's value with `close` wherever it has `adjusted_close`."""
+    if not isinstance(value, Series):
+        return value
+    if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
+        return ta.close
+    return Series(value.definition, tuple(map(_of_closes, value.arguments)))
 
 
 def _parts(value: object, name: str) -> Iterator[tuple[str, DrawnIndicator]]:
@@ -291,7 +312,7 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, DrawnIndicator]]:
             fields = {key: Series(value.definition, (one, detail)) for key, one in each.fields.items()}
             if not (each.is_zone and kind == "of"):
                 yield wrapped_label(label, value), each._replace(fields=fields)
-    elif kind in COMBINING and label_of(value) != label_of(ta.adjusted_close):
+    elif kind in COMBINING:
         yield from [(name, DrawnIndicator({"": value}))] if name and kind != "crosses" else ()
         for part in value.arguments:
             yield from _parts(part, "")

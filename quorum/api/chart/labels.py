@@ -51,8 +51,6 @@ def _written(value: object) -> tuple[str, int]:  # noqa: PLR0911 - one case per 
         return _constant(value), WHOLE
     kind = value.definition
     arguments = value.arguments
-    if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
-        return "adjusted close", WHOLE
     if kind == "field":
         return f"{_operand(arguments[0])} {field_label(arguments[1])}", WHOLE
     if kind in ("every", "of"):

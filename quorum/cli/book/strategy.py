@@ -49,8 +49,6 @@ def list_() -> None:
     for name, code in library().items():
         settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load_file(code))()).items())
         head = f"  {name}  with: {{{settings}}}" if settings else f"  {name}"
-        if name == "ema_cross":  # it trades the book's own averages, so a book refuses `with` for it
-            head = f"  {name}  periods: features.ema_fast, features.ema_slow"
         lines += [head, _summary(load_file(code)["__doc__"])]
     offered = {name: getattr(indicators, name) for name in indicators.__all__}
     lines += ["", "Indicators. Import them from quorum.indicators; docs/indicators.md defines them.", ""]
@@ -100,6 +98,7 @@ def check(
     from quorum.replay.rule_check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.strategies.confined_process import confined
+    from quorum.strategies.library import file_of_rule
 
     is_alone = file.suffix == ".py"
     if is_alone and (archive or overrides):
@@ -108,9 +107,9 @@ def check(
 
     settings = sample | {"strategy": {"rule": file.name}} if is_alone else read_settings(file, overrides, archive)
     book = admit_book(settings, file)
-    code = book.strategy.rule
-    if isinstance(code, str):
-        raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")
+    code = file_of_rule(book.strategy.rule)
+    if code is None:
+        raise BookError(f"{file}: its rule is {book.strategy.rule}, which has no code; name a file as strategy.rule")
     with TemporaryDirectory() as folder:
         if is_alone:
             write_archive(Path(folder), Scenario(SYNTHETIC, SYNTHETIC_DAYS, flash_crash=True, gaps=True))

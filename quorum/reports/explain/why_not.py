@@ -96,7 +96,7 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
         if seq == timeline.last_seq and instrument.id in timeline.locked:
             unlock = f"quorum control trade {book.name} {instrument.id} auto"
             obstacles.append(Obstacle("position", f"A side is locked until a new signal, or until `{unlock}`."))
-        found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
+        found[instrument.id] = obstacles or [Obstacle("rule", NOTHING_BLOCKS)]
     if since is None:
         since = state.at - max(NS_PER_DAY, RECENT_BARS * book.features.bar_s * NS_PER_S)
     before = timeline.seq_at(since - 1)
@@ -173,15 +173,15 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentStatus) -> Itera
     if held.quantity and not _has_weights(timeline, state.seq):
         side = "long" if held.quantity > 0 else "short"
         book = timeline.book_at(state.seq)
-        adds = "adds only if its rule wants more" if _has_own_rule(book) else "does not add to a position"
+        adds = "adds only if its rule wants more" if _has_rule(book) else "does not add to a position"
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
             sentence += " This is a manual trade, so the strategy waits until it is closed."
         yield Obstacle("position", sentence, held.position_event)
 
 
-def _has_own_rule(book: Book) -> bool:
-    return book.strategy.code is not None or book.strategy.rule == "external"
+def _has_rule(book: Book) -> bool:
+    return book.strategy.is_hosted or book.strategy.rule == "external"
 
 
 def _has_weights(timeline: Timeline, seq: int) -> bool:
@@ -198,7 +198,7 @@ def _is_manual(timeline: Timeline, change: Event | None) -> bool:
 
 
 def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: InstrumentStatus) -> Iterator[Obstacle]:
-    """Yield what the vote and the book's own rule lack for an entry."""
+    """Yield what the vote and the book's rule lack for an entry."""
     if not timeline.has_votes:
         yield Obstacle("vote", "This run did not log its signals; replay it with --log full.")
         return
@@ -210,7 +210,7 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
     if strategy.mode != "advisory" and not voted:
         yield _no_vote(book, held)
     overrides = strategy.mode == "override" and signal and voted and signal.confidence >= strategy.override_confidence
-    if _has_own_rule(book) and not overrides:
+    if _has_rule(book) and not overrides:
         if wanted is None:
             yield Obstacle("rule", "The rule has not answered yet, or is still warming up.", setting="strategy.rule")
         elif not ruled:
@@ -322,23 +322,7 @@ def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int
     return when not in (When.EVENT, When.OPEN) and refusal.observed_at > retried_by
 
 
-def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentStatus) -> Obstacle:
-    """Return the condition that is left. For the EMA cross, it states what that requires."""
-    signal = held.signal
-    if book.strategy.rule != "ema_cross":
-        return Obstacle("rule", "Nothing in the log blocks an entry. The book decides again when the next bar closes.")
-    fast = f"EMA {book.features.ema_fast}"
-    slow = f"EMA {book.features.ema_slow}"
-    if signal and signal.action != "HOLD":
-        needs = (
-            f"The book enters at the next bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
-        )
-        veto = "That vetoes the other side. " if book.strategy.mode == "advisory" else ""
-        return _shown_by("rule", signal, f"{veto}{needs} {slow}.", "features.ema_slow")
-    needs = f"{fast} {'above or below' if instrument.shortable else 'above'} {slow}"
-    return Obstacle("rule", f"The book enters at the next bar that closes with {needs}.", setting="features.ema_slow")
-
-
+NOTHING_BLOCKS = "Nothing in the log blocks an entry. The book decides again when the next bar closes."
 NEEDS = {
     "breaker": "the breaker to reset",
     "paused": "an operator to resume the book",

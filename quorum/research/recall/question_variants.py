@@ -121,13 +121,14 @@ def read_history(book: Book, span: ArchiveSpan, on_progress: Callable[[Progress]
             f" answers, so its versions cannot be compared; turn that off for this test, {_OR_SKIP}"
         )
     reader = max(book.asked, key=lambda name: book.models[name].is_outside)  # so that questions have all their parts
+    without_rule = replace(book.strategy, rule="none", settings={})  # a rule's target would depend on trades
     asks = replace(
         book,
         analysts=replace(book.analysts, models=(reader,), screen="", mask=False),
         models=book.models | {reader: replace(book.models[reader], role="", inputs=INPUTS)},
         consensus=ConsensusSettings(agree=1),
         rollout=RolloutSettings(),
-        strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
+        strategy=book.strategy if book.strategy.follows_book_averages else without_rule,
         risk=replace(book.risk, code=None),
     )
     source = open_archive(span.archive, asks, span.start_ns, span.end_ns)

@@ -53,7 +53,7 @@ def check_allowed(book: Book) -> None:
 
 def _check_strategy(book: Book) -> None:
     code = book.strategy.code
-    if not (code or book.strategy.rule == "ema_cross"):
+    if not book.strategy.is_hosted:
         raise NeedsEngineError(f"strategy.rule is {book.strategy.rule}")
     if not trades_as_portfolio(book):
         return

@@ -20,6 +20,11 @@ def library() -> dict[str, Code]:
     return {path.stem: read_source(path) for path in sorted(Path(__file__).parent.glob("[a-z]*.py"))}
 
 
+def file_of_rule(rule: str | Code) -> Code | None:
+    """Return the file behind a book's `strategy.rule`; None if the vote or another program decides."""
+    return library().get(rule) if isinstance(rule, str) else rule
+
+
 def suffix_of(name: object) -> str:
     """Return the suffix `[name]` that tells apart the series of alternative signals in a sweep."""
     return f"[{name}]"

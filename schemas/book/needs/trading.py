@@ -22,16 +22,18 @@ _ALL_BREAKERS = " ".join(f"breakers.{row.setting}" for row in BREAKERS.values())
 _SIZING = " ".join(f"risk.{setting}" for setting in (*SIZING_NUMBERS, "sizing"))
 _READERS = f"{_VOTERS} rag lessons"
 """The switches of what reads all built-in indicators: questions, and the memory of trades."""
+_AVERAGE_READERS = f"strategy.rule strategy.with features.bar_s {_READERS}"
+_UNREAD_AVERAGE = "without voters or the default rule; set the periods of your rule in strategy.with alone"
 
 
 def _reads_indicators(book: Book) -> bool:
     return bool(book.asked) or book.rag is not None or book.lessons.is_on
 
 
-def _reads_averages(book: Book) -> bool:
+def _reads_average(book: Book, feature: str) -> bool:
     # `quorum new` has written these periods, so the user has meant nothing by them.
     is_left_over = (book.features.ema_fast, book.features.ema_slow) == starter_averages(book.features.bar_s)
-    return book.strategy.rule == "ema_cross" or _reads_indicators(book) or is_left_over
+    return feature in book.strategy.features_read.values() or _reads_indicators(book) or is_left_over
 
 
 def _reads_atr(book: Book) -> bool:
@@ -177,16 +179,12 @@ TRADING_NEEDS = (
     # The rule and its indicators
     Need(
         "strategy.with",
-        "on this rule, which has no parameters; the periods of ema_cross are under `features`",
-        lambda _, strategy: strategy.code,
+        "on this rule, which has no such parameters; `quorum strategy list` shows those of each rule",
+        lambda _, strategy: strategy.may_have_parameters,
         "strategy.rule",
     ),
-    Need(
-        "features.ema_fast features.ema_slow",
-        "without voters or the rule ema_cross; set the periods of your own rule in strategy.with",
-        lambda book, _: _reads_averages(book),
-        f"strategy.rule features.bar_s {_READERS}",
-    ),
+    Need("features.ema_fast", _UNREAD_AVERAGE, lambda book, _: _reads_average(book, "ema_fast"), _AVERAGE_READERS),
+    Need("features.ema_slow", _UNREAD_AVERAGE, lambda book, _: _reads_average(book, "ema_slow"), _AVERAGE_READERS),
     Need(
         "features.rsi",
         "without voters; set the periods of your own rule in strategy.with",

@@ -178,6 +178,15 @@ def test_a_setting_makes_new_questions_only_if_it_is_shown(
     assert len(set(map(question_settings, books))) == distinct
 
 
+@pytest.mark.parametrize(("parameters", "side"), [({}, "long"), ({"slow.period": 9}, "undecided")])
+def test_the_books_averages_stand_in_only_for_a_rule_that_trades_them(parameters: dict[str, int], side: str) -> None:
+    strategy = {"rule": "ema_cross", "with": parameters}
+    book = prompted("{{default}}\n{{rule}}", strategy=strategy, features={"ema_fast": 2, "ema_slow": 4})
+    scene = after(book, *(bar(minute, 100.0 + minute) for minute in range(1, 6)))
+    assert f"rule: {side}." in render(ask(scene, 15)).user
+    assert book.questions_follow_rule == bool(parameters)
+
+
 @pytest.mark.parametrize(
     ("slot", "reason"),
     [

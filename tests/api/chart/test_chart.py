@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.api.chart.indicators import ChartIndicators
+from quorum.api.chart.indicators import WITHOUT_DIVIDENDS, ChartIndicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.projection.candles import candle_of
@@ -74,6 +74,11 @@ def test_a_line_has_the_values_that_the_rule_logged_also_after_a_dividend(folder
     answer = timeline.of(PositionWanted)[-1]
     assert answer.observed_at > timeline.of(CorporateActionApplied)[1].observed_at
     assert answer.reason.endswith(f"strength {by_time[candle_of(answer.observed_at, 86_400)]:.6g}")
+
+    # Averages of `adjusted_close` would drift away from the candles.
+    chart = drawn(replayed(tmp_path, "ema_cross"))
+    assert [(line.pane, len(line.values)) for line in chart.lines] == [("", len(chart.candles.time_s))] * 2
+    assert chart.notes == [WITHOUT_DIVIDENDS]
 
 
 def test_an_oscillator_has_its_own_pane_and_the_values_that_the_rule_logged(folder: Path) -> None:

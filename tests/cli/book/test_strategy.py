@@ -76,7 +76,7 @@ def test_a_sweep_varies_an_indicator_and_equals_the_replay() -> None:
         ("buy: 25", "buy: .nan", "strategy.with.buy"),
         ("rule: rsi.py", "rule: missing.py", "missing.py: no such file"),
         ("rule: rsi.py", "rule: rsi", "did you mean rsi.py"),
-        ("rule: rsi.py", "rule: ema_cross", "has no parameters"),
+        ("rule: rsi.py", "rule: ema_cross", "has no such parameters"),
     ],
 )
 def test_a_mistake_in_the_book_is_one_sentence(old: str, new: str, words: str) -> None:

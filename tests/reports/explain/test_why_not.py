@@ -10,7 +10,7 @@ from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookPaused, ClockTicked
-from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeRejected
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, PositionWanted, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
@@ -22,6 +22,11 @@ def vote(action: str) -> Event:
     return event(ConsensusReached, instrument=BTC, question="q", action=action, confidence=1.0, agree=2, of=3, votes=())
 
 
+def wanted(position: float) -> Event:
+    return event(PositionWanted, instrument=BTC, position=position, reason="its averages")
+
+
+BOTH_BUY = [vote("BUY"), wanted(1.0)]
 PAUSE = event(BookPaused, "b", operator="ann", reason="lunch")
 TOO_MANY: dict[str, Any] = {
     "reason": "too many orders",
@@ -36,15 +41,17 @@ TOO_MANY: dict[str, Any] = {
     [
         ([], "have not voted", "analysts.every_min"),
         ([vote("HOLD")], "needs a vote for BUY or SELL", "consensus"),
-        ([vote("BUY")], "EMA 20 above EMA 50", "features.ema_slow"),
-        ([vote("SELL")], "cannot be sold short", "instruments.shortable"),
+        ([vote("BUY")], "has not answered yet", "strategy.rule"),
+        ([vote("BUY"), wanted(-1.0)], "wants the other side", "strategy.mode"),
+        (BOTH_BUY, "Nothing in the log blocks", ""),
+        ([vote("SELL"), wanted(-1.0)], "cannot be sold short", "instruments.shortable"),
         ([vote("BUY"), event(ClockTicked, minutes=6)], "The last price is 6", "risk.max_price_age_s"),
         ([vote("BUY"), bar(61, 100.0), event(ClockTicked, minutes=60)], "expired after 60", "strategy.bias_ttl_min"),
         ([PAUSE], "paused by ann: lunch", ""),
         ([PAUSE, event(AlertRaised, seq=2, severity="info", text="no", refuses=PAUSE.id)], "not voted", "analysts"),
         ([event(BreakerTripped, **HALT)], "at 7 % (limit 5 %)", "breakers"),
         ([event(BreakerTripped, "OTHER@x", **HALT)], "not voted", "analysts"),
-        ([vote("BUY"), event(TradeRejected, instrument=BTC, proposal="p", **TOO_MANY)], "is 3", "risk.max_orders"),
+        ([*BOTH_BUY, event(TradeRejected, instrument=BTC, proposal="p", **TOO_MANY)], "is 3", "risk.max_orders"),
     ],
 )
 def test_the_first_obstacle(events: list[Event], words: str, setting: str) -> None:

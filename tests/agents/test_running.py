@@ -105,7 +105,7 @@ def test_a_fill_repeated_much_later_is_not_booked_again(monkeypatch: pytest.Monk
     stage.send(resume(9))
     answers = stage.record(fill)
     assert kinds(answers) == ["AlertRaised", "BreakerTripped"]
-    assert "was not booked" in only(AlertRaised, answers).text
+    assert only(AlertRaised, answers).facts["reason"] == "not_booked"
     assert stage.desk.accounts.cash == cash
 
 

@@ -450,4 +450,4 @@ def test_a_replaced_add_keeps_its_size_until_the_limits_change(price: int, input
 
 def test_a_stop_that_waits_for_an_add_is_pointed_out_once() -> None:
     events = replay("return [0.5, Want(1, limit=90 - n, stop=70)]", [100] * 5)
-    assert "has no stop, because" in only(AlertRaised, events).text
+    assert only(AlertRaised, events).code == "stop_awaits_fill"

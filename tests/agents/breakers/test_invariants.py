@@ -54,13 +54,13 @@ def price_from_nowhere(scene: Scene) -> Event:
 @pytest.mark.parametrize(
     ("break_invariant", "reason"),
     [
-        (price_from_nowhere, "an order filled at 1000 while the price was 100"),
-        (unknown_order, "an unknown order filled"),
-        (entry_beyond_its_quantity, "a fill (buy 11) exceeds its order"),
-        (exit_that_opens, "a fill (sell 11) exceeds its order"),
-        (stop_that_opens, "an order that may only reduce has opened a position"),
-        (lost_stop, "the venue keeps no stop for the position"),
-        (fill_after_lost_stop, "the venue keeps no stop for the position"),
+        (price_from_nowhere, "fill_far_from_market"),
+        (unknown_order, "unknown_order_filled"),
+        (entry_beyond_its_quantity, "fill_exceeds_order"),
+        (exit_that_opens, "fill_exceeds_order"),
+        (stop_that_opens, "exit_opened_position"),
+        (lost_stop, "stop_lost"),
+        (fill_after_lost_stop, "stop_lost"),
     ],
 )
 def test_a_broken_invariant_raises_an_alert_and_blocks_entries_until_resumed(
@@ -68,8 +68,8 @@ def test_a_broken_invariant_raises_an_alert_and_blocks_entries_until_resumed(
 ) -> None:
     scene = order_scene()
     answers = scene.send(break_invariant(scene))
-    text = f"{BTC}: {reason}; nothing is opened until an operator resumes the book"
-    assert [alert.severity for alert in all_of(AlertRaised, answers) if alert.text == text] == ["critical"]
+    alerts = [alert for alert in all_of(AlertRaised, answers) if alert.facts.get("reason") == reason]
+    assert [(alert.key, alert.code, alert.severity) for alert in alerts] == [(BTC, "halted", "critical")]
     tripped = only(BreakerTripped, answers)
     assert (tripped.rule, tripped.key, tripped.until) == ("invariant", "book", 0)
 
@@ -85,5 +85,5 @@ def test_accounts_that_do_not_add_up_halt_the_book_at_the_next_mark() -> None:
     desk = order_scene().desk
     desk.accounts.cash += 1
     answers = step(desk, clock(minutes_of(desk.accounts.mark_at)))  # not by the scene, which checks the same
-    assert "cash and positions do not add up to the fills" in only(AlertRaised, answers).text
+    assert only(AlertRaised, answers).facts["reason"] == "accounts_unbalanced"
     assert only(BreakerTripped, answers).rule == "invariant"

@@ -79,9 +79,9 @@ def test_a_bar_costs_hardly_more_when_many_await_their_answer() -> None:
 def test_a_backlog_is_announced_once_with_its_length() -> None:
     scene = order_scene()
     assert not all_of(AlertRaised, scene.send(backlog(2, 1), backlog(2, 2)))
-    assert " 180 s" in only(AlertRaised, scene.send(backlog(2, 5))).text
+    assert only(AlertRaised, scene.send(backlog(2, 5))).facts["backlog_s"] == 180
     assert not all_of(AlertRaised, scene.send(backlog(3, 6)))
-    assert " 60 s" in only(AlertRaised, scene.send(backlog(6, 7))).text
+    assert only(AlertRaised, scene.send(backlog(6, 7))).facts["backlog_s"] == 60
 
 
 @pytest.mark.parametrize(

@@ -66,28 +66,28 @@ def refusal(scene: Scene, command: Event) -> str:
     [alert] = scene.send(command)
     assert isinstance(alert, AlertRaised)
     assert alert.refuses == command.id
-    return alert.text
+    return alert.facts.get("reason", alert.code)
 
 
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        (request(4, "short", instrument=ETH), "does not trade ETH"),
-        (replace(request(4, "flat"), occurred_at=at(2)), "over 60 s"),
-        (request(4, "flat", max_quantity=Decimal(1)), "whole position"),
-        (request(4, "flat", seen_position=Decimal(-(10**6))), "not short"),
-        (request(4, "flat", seen_position=Decimal("0.001")), "not long 0.001"),
-        (request(4, "long"), "cannot add"),
-        (request(4, "short", stop_price=None), "needs a stop"),
-        (request(4, "short", limit_price=1e12), "give a nearer one"),
-        (withdrawal(4, "unknown"), "was not withdrawn"),
-        (unlock(4), "no lock"),
-        (unlock(4, ETH), "does not trade ETH"),
-        (replace(unlock(4), occurred_at=at(2)), "over 60 s"),
+        (request(4, "short", instrument=ETH), "unknown_instrument"),
+        (replace(request(4, "flat"), occurred_at=at(2)), "out_of_date"),
+        (request(4, "flat", max_quantity=Decimal(1)), "flat_with_prices"),
+        (request(4, "flat", seen_position=Decimal(-(10**6))), "position_changed"),
+        (request(4, "flat", seen_position=Decimal("0.001")), "position_changed"),
+        (request(4, "long"), "cannot_add"),
+        (request(4, "short", stop_price=None), "stop_needed"),
+        (request(4, "short", limit_price=1e12), "price_too_far"),
+        (withdrawal(4, "unknown"), "withdrawal_refused"),
+        (unlock(4), "not_locked"),
+        (unlock(4, ETH), "unknown_instrument"),
+        (replace(unlock(4), occurred_at=at(2)), "out_of_date"),
     ],
 )
 def test_a_command_that_makes_no_sense_is_refused(command: Event, why: str) -> None:
-    assert why in refusal(long_by_strategy(), command)
+    assert why == refusal(long_by_strategy(), command)
 
 
 @pytest.mark.parametrize("times", [1, 2])
@@ -98,21 +98,22 @@ def test_the_position_that_the_operator_saw_is_closed_even_if_it_has_shrunk(time
 
 
 def test_a_book_that_is_not_ready_refuses() -> None:
-    assert "risk.manual_trades" in refusal(risk_scene(), request(1, "long"))
-    assert "`closing`" in refusal(
-        risk_scene(100.0, {"id": BTC, "closing": True}, manual_trades=True), request(1, "long")
+    assert refusal(risk_scene(), request(1, "long")) == "manual_trades_off"
+    assert (
+        refusal(risk_scene(100.0, {"id": BTC, "closing": True}, manual_trades=True), request(1, "long"))
+        == "instrument_closing"
     )
     scene = scene_of("consensus", risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
-    assert "no price" in refusal(scene, request(0, "long"))
+    assert refusal(scene, request(0, "long")) == "no_price"
     scene.market([100.0])
-    assert "more bars" in refusal(scene, request(1, "long"))
+    assert refusal(scene, request(1, "long")) == "atr_needs_bars"
 
 
 @pytest.mark.parametrize("target", ["long", "flat"])
 def test_a_book_that_routes_its_orders_takes_no_manual_trades(target: str) -> None:
     scene = Scene(rule_book(rule_file("return FLAT"), [BTC, "BTC/USDT@y"], execution={"route": True}))
     scene.market([100.0])
-    assert "cannot be routed" in refusal(scene, request(1, target))
+    assert refusal(scene, request(1, target)) == "manual_trade_routed"
 
 
 @pytest.mark.parametrize(("most", "quantity"), [(None, "50"), (Decimal(10**9), "50"), (Decimal("1.2349"), "1.234")])
@@ -203,14 +204,14 @@ def test_a_waiting_request_can_be_withdrawn_but_not_swapped() -> None:
     second = scene.send(request(4, "short", needs_confirmation=True))
     assert only(TradeRejected, second).reason == "another request awaits confirmation"
     assert only(TradeRejected, scene.send(withdrawal(5, asked.request))).reason == "withdrawn"
-    assert "has no effect" in refusal(scene, confirm(5, asked.id))
+    assert refusal(scene, confirm(5, asked.id)) == "confirmation_refused"
 
 
 def test_an_answer_or_a_withdrawal_with_another_id_leaves_a_request_waiting() -> None:
     scene = long_by_strategy()
     asked = waiting(scene, "flat")
-    assert "was not withdrawn" in refusal(scene, withdrawal(4.1, "another"))
-    assert "has no effect" in refusal(scene, confirm(4.2, "another"))
+    assert refusal(scene, withdrawal(4.1, "another")) == "withdrawal_refused"
+    assert refusal(scene, confirm(4.2, "another")) == "confirmation_refused"
     assert scene.send(decline(4.3, "another")) == []
     assert list(orders_in(scene.send(confirm(5, asked.id)))) == ["exit"]
 
@@ -277,7 +278,7 @@ def test_a_withdrawal_cancels_the_rest_of_the_entry_and_keeps_the_stop() -> None
     command = request(1, "long", limit_price=99.0)
     entry = orders_in(scene.send(command))["entry"]
     assert cancels(scene.send(filled(entry, 99, "1"), withdrawal(2, command.id), canceled(entry, 2))) == {entry.id}
-    assert "was not withdrawn" in refusal(scene, withdrawal(3, command.id))
+    assert refusal(scene, withdrawal(3, command.id)) == "withdrawal_refused"
     assert working(scene, "stop") == {"stop": "sell"}
 
 
@@ -356,7 +357,7 @@ def test_a_desks_progress_names_what_its_strategy_leaves_alone() -> None:
 
 def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:
     scene = short_by_hand()
-    assert "`flat` first" in refusal(scene, unlock(4.1))
+    assert refusal(scene, unlock(4.1)) == "manual_trade_open"
     fill_all(scene, scene.send(request(4.2, "flat")))
     assert (targets(scene.market([110.0], 5)), [*locked_symbols(scene.desk)]) == ([], [BTC])
     assert kinds(scene.send(unlock(6))) == ["AlertRaised"]
@@ -420,5 +421,5 @@ def test_a_request_that_needed_no_confirmation_does_not_grow_into_one() -> None:
 
 
 def test_without_manual_trades_an_operator_may_close_but_a_program_may_not_ask_to() -> None:
-    assert "risk.manual_trades" in refusal(risk_scene(), request(1, "flat", needs_confirmation=True))
+    assert refusal(risk_scene(), request(1, "flat", needs_confirmation=True)) == "manual_trades_off"
     assert targets(risk_scene().send(request(1, "flat"))) == ["flat"]

@@ -71,7 +71,7 @@ def test_a_position_whose_stop_has_traded_in_part_is_not_rolled() -> None:
 def test_a_liquidated_position_is_not_proposed_again() -> None:
     book = Rolling()
     answers = book.send(replace(filled(book.begin(), 90), order=LIQUIDATION))
-    assert "liquidation" in only(AlertRaised, answers).text
+    assert only(AlertRaised, answers).facts["action"] == "liquidation"
     assert not rolled(answers + book.send(resume(book.due + 1), bar(book.due + 1, 100.0, key=FAR)))
 
 

@@ -106,7 +106,7 @@ def test_the_old_stop_is_canceled_once_the_new_one_is_accepted_and_moves_wait_fo
 def test_a_rejected_stop_leaves_the_old_one_and_is_tried_again_later() -> None:
     position = Position(TRAIL)
     refuse_all(position, position.at(102))
-    assert "the stop was not moved to 92" in only(AlertRaised, position.emitted).text
+    assert only(AlertRaised, position.emitted).code == "level_not_moved"
     assert (sent(position.send(clock(5.03))), cancels(position.emitted)) == ([], set())
     assert only(OrderRequested, position.at(100)).replaces == position.stop.id
 
@@ -260,7 +260,7 @@ def test_a_replacement_is_finished_after_exits_are_turned_off() -> None:
 
 def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
     position = Position({"trail_atr": None})
-    assert "the next position" in only(AlertRaised, position.use(ExitSettings(trail_atr=1))).text
+    assert only(AlertRaised, position.use(ExitSettings(trail_atr=1))).code == "exits_apply_later"
     assert sent(position.at(110)) == []
 
 

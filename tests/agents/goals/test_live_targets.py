@@ -119,4 +119,4 @@ def test_an_entry_that_the_venue_has_not_filled_when_its_signal_ends_raises_an_a
     live = LiveBook(rule_book(rule_file("return LONG if bar.close == 100 else FLAT")))
     [order] = [each for each in live.send(bar(1, 100.0)) if isinstance(each, OrderRequested)]
     events = live.send(accepted(order), bar(2, 101.0)) + live.send(canceled(order))
-    assert [MISSED in each.text for each in events if isinstance(each, AlertRaised)] == [True]
+    assert [each.code for each in events if isinstance(each, AlertRaised)] == ["entry_missed"]

@@ -85,7 +85,7 @@ def test_a_missed_close_is_pointed_out(held: int) -> None:
     scene = scene_holding(held)
     answers = scene.send(expired(only(OrderRequested, scene.send(at_close(2, 1 - held), clock(45))), 60))
     assert only(OrderRequested, answers).place_from == T0 + NS_PER_DAY
-    assert "has missed the close" in only(AlertRaised, answers).text
+    assert only(AlertRaised, answers).code == "close_missed"
 
 
 def test_a_target_follows_a_roll() -> None:

@@ -21,23 +21,23 @@ both_sides = pytest.mark.parametrize("side", [1, -1])
 @pytest.mark.parametrize(
     ("wanted", "fields", "problem"),
     [
-        (leg(1), {"epoch": 1}, "epoch 2"),
-        (leg(1), {"bar_end": at(0.5)}, "a newer answer"),
-        (leg(1), {"bar_end": at(1.1)}, "future"),
-        (leg(1), {"saw": 1_000}, "future"),
-        (leg(-1.01), {}, "from -1 to 1"),
-        (leg(1_001), {"unit": "weight"}, "from -1000 to 1000"),
-        (leg(0.5, 90), {"unit": "weight"}, "has a price or a quantity"),
-        (leg(0.5, trigger=110), {"unit": "weight"}, "has a price or a quantity"),
-        (leg(0.5), {"unit": "weight", "full_quantity": 5.0}, "has a price or a quantity"),
-        (leg(1, stop_pct=100), {}, "stop_pct"),
+        (leg(1), {"epoch": 1}, "epoch_replaced"),
+        (leg(1), {"bar_end": at(0.5)}, "targets_replaced"),
+        (leg(1), {"bar_end": at(1.1)}, "targets_from_future"),
+        (leg(1), {"saw": 1_000}, "targets_from_future"),
+        (leg(-1.01), {}, "size_out_of_range"),
+        (leg(1_001), {"unit": "weight"}, "size_out_of_range"),
+        (leg(0.5, 90), {"unit": "weight"}, "weight_with_price"),
+        (leg(0.5, trigger=110), {"unit": "weight"}, "weight_with_price"),
+        (leg(0.5), {"unit": "weight", "full_quantity": 5.0}, "weight_with_price"),
+        (leg(1, stop_pct=100), {}, "legs_invalid"),
     ],
 )
 def test_an_invalid_or_outdated_target_is_refused(wanted: Leg, fields: dict[str, Any], problem: str) -> None:
     scene = holding()
     ask(scene, leg(0), epoch=2, bar_end=at(1))
     events = ask(scene, wanted, **{"epoch": 2} | fields)
-    assert problem in only(AlertRaised, events).text
+    assert only(AlertRaised, events).facts["reason"] == problem
     assert not trades(events)
 
 

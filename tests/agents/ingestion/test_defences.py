@@ -270,7 +270,7 @@ def test_a_waiting_text_can_be_accepted_only_until_it_expires(minutes: float, pa
 def test_a_decision_on_a_text_that_is_not_waiting_raises_an_alert() -> None:
     scene = scene_of()
     for command in (accept(1, "nothing"), reject(2, "nothing")):
-        assert "does not wait" in only(AlertRaised, scene.send(command)).text
+        assert only(AlertRaised, scene.send(command)).code == "text_review_refused"
 
 
 def test_only_the_latest_waiting_texts_are_kept() -> None:

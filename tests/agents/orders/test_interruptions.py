@@ -90,7 +90,9 @@ def test_exits_wait_for_an_atr_that_was_reset_under_their_entry() -> None:
     stage.send(*(bar(m, 100.0, 102.0, 98.0, interval_s=300) for m in (5, 10, 15)))
     orders = orders_in(stage.send(wants(15, "long")))
     stage.change(15, features={"bar_s": 60})
-    assert "not measured" in only(AlertRaised, stage.send(accepted(orders["stop"]), filled(orders["entry"], 100))).text
+    assert (
+        only(AlertRaised, stage.send(accepted(orders["stop"]), filled(orders["entry"], 100))).code == "atr_not_measured"
+    )
     assert [sent(stage.send(bar(m, 101.0, 102.0, 100.0))) for m in (16, 17, 18)] == [[], [], ["trailing stop 91"]]
 
 

@@ -154,7 +154,7 @@ def test_a_fill_after_the_cancel_is_booked_and_protected(first: str, stop_is_gon
     answers = scene.send(filled(orders["entry"], 100, "5", number=1))
     assert scene.held() == Decimal(first) + 5
     assert working(scene, "stop", "take_profit") == {"stop": "sell", "take_profit": "sell"}
-    assert "filled after its end" in only(AlertRaised, answers).text
+    assert only(AlertRaised, answers).code == "filled_after_end"
 
 
 # Orders that the venue ends

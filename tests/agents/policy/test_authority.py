@@ -70,10 +70,10 @@ def test_a_signed_command_is_obeyed_once_even_after_a_restart() -> None:
     other = RunningBook(BOOK.name)
     other.restore(book.snapshot())
     for replica in (book, other):
-        for minutes, why in ((50, "it was followed before"), (62, "it was given over an hour ago")):
+        for minutes, why in ((50, "command_repeated"), (62, "signature_expired")):
             assert replica.desk
             replica.desk.recent_inputs = RecentInputs()
-            assert refusal(replica, replace(command, observed_at=pause(minutes).observed_at)).startswith(why)
+            assert refusal(replica, replace(command, observed_at=pause(minutes).observed_at)) == why
 
 
 def test_obeys_an_operator_whose_clock_was_set_back() -> None:
@@ -91,25 +91,25 @@ def test_repeating_the_initial_settings_does_not_remove_the_operators() -> None:
     assert [type(event) for event in send(book, open_to_all)] == [BookChanged]
     named = make_input(BookChangeRequested, 1, BOOK.name, operator="ann", settings=settings_of(BOOK))
     assert [type(event) for event in send(book, sign(named))] == [BookChanged]
-    assert refusal(book, replace(open_to_all, observed_at=named.observed_at)) == "it was followed before"
+    assert refusal(book, replace(open_to_all, observed_at=named.observed_at)) == "command_repeated"
 
 
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        (pause(1), "it is not signed"),
-        (sign(pause(1), EVE), "the signature is not"),
-        (replace(sign(pause(1)), reason="another"), "the signature is not"),
-        (replace(sign(pause(1)), id="again"), "the signature is not"),
-        (replace(sign(pause(1)), occurred_at=pause(2).occurred_at), "the signature is not"),
-        (replace(pause(1), signature="no base64"), "the signature is not"),
-        (sign(pause(1, "other")), "the signature is not"),
-        (sign(replace(pause(1), operator="eve"), EVE), "the book's operators are ann"),
+        (pause(1), "not_signed"),
+        (sign(pause(1), EVE), "wrong_signature"),
+        (replace(sign(pause(1)), reason="another"), "wrong_signature"),
+        (replace(sign(pause(1)), id="again"), "wrong_signature"),
+        (replace(sign(pause(1)), occurred_at=pause(2).occurred_at), "wrong_signature"),
+        (replace(pause(1), signature="no base64"), "wrong_signature"),
+        (sign(pause(1, "other")), "wrong_signature"),
+        (sign(replace(pause(1), operator="eve"), EVE), "unknown_operator"),
     ],
 )
 def test_a_forged_command_has_no_effect_and_raises_an_alert(command: Command, why: str) -> None:
     book = running()
-    assert why in refusal(book, command)
+    assert refusal(book, command) == why
 
 
 def state_of(desk: Desk) -> object:
@@ -128,7 +128,7 @@ def refusal(book: RunningBook, command: Command) -> str:
     assert isinstance(alert, AlertRaised)
     assert (alert.severity, alert.refuses) == ("critical", command.id)
     assert all(isinstance(event, BookChangeRefused) for event in others)
-    return alert.text.partition("has no effect: ")[2]
+    return alert.facts["reason"]
 
 
 def change(operator: str) -> BookChangeRequested:
@@ -143,7 +143,7 @@ def retirement() -> BookRetirementRequested:
 @pytest.mark.parametrize("make", [lambda: change("eve"), retirement])
 def test_unsigned_requests_can_neither_change_nor_retire_the_book(make: Callable[[], Command]) -> None:
     book = running()
-    assert refusal(book, make()) == "it is not signed"
+    assert refusal(book, make()) == "not_signed"
     assert [event for event in send(book, sign(make())) if isinstance(event, BookChangeRefused)] == []
 
 
@@ -151,7 +151,7 @@ def test_a_confirm_only_key_answers_trades_and_nothing_else() -> None:
     settings = make_book(operators={"bob": public(EVE), "ann": f"confirm-only {public(ANN)}"})
     book = RunningBook(BOOK.name, settings)
     for command in (pause(1), change("ann"), retirement(), make_input(BookResumed, 1, BOOK.name, operator="ann")):
-        assert refusal(book, sign(command)) == "the operator's key may only confirm and decline trades"
+        assert refusal(book, sign(command)) == "key_only_confirms"
     assert book.desk is not None
     for n, kind in enumerate((TradeConfirmed, TradeDeclined)):
         answer = make_input(kind, n + 2, BOOK.name, operator="ann", confirmation="c")

@@ -72,7 +72,7 @@ def test_an_unconfirmed_trade_expires() -> None:
     assert all_of(TradeRejected, scene.send(clock(5.99))) == []
     assert only(TradeRejected, scene.send(clock(6))).reason == "not confirmed in time"
     assert not scene.desk.instruments[BTC].pending_approvals.confirmations
-    assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("has lapsed, or is unknown")
+    assert only(AlertRaised, scene.send(confirm(6.1, request.id))).code == "confirmation_refused"
 
 
 @pytest.mark.parametrize(

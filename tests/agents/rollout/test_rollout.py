@@ -149,8 +149,8 @@ def test_a_candidate_in_shadow_mode_changes_no_vote_no_trade_and_no_breaker(habi
 def test_a_good_candidate_goes_from_shadow_mode_to_a_share_to_a_full_vote() -> None:
     session = Session(book_of())
     session.play(30, new=right)
-    assert "it has 29 of the 30 outcomes" in only(AlertRaised, session.promote()).text
-    assert "new may be promoted" in only(AlertRaised, session.play(5, new=right)).text
+    assert only(AlertRaised, session.promote()).facts["outcomes"] == 29
+    assert only(AlertRaised, session.play(5, new=right)).code == "model_promotable"
 
     step = only(ModelStageChanged, session.promote())
     assert (step.stage, step.operator, step.performance.outcomes, step.performance.accuracy) == (
@@ -176,7 +176,7 @@ def test_a_bad_candidate_is_stopped_and_no_longer_asked() -> None:
     assert stages(events) == ["stopped"]
     assert all("new" not in each for each in voters(events))
     assert [each.model for each in session.ask()] == ["m0", "m1", "m2"]
-    assert "it was stopped" in only(AlertRaised, session.promote()).text
+    assert only(AlertRaised, session.promote()).facts["reason"] == "trial_stopped"
 
 
 def test_a_candidate_that_deteriorates_is_demoted_at_its_drawdown_and_starts_again() -> None:
@@ -184,7 +184,7 @@ def test_a_candidate_that_deteriorates_is_demoted_at_its_drawdown_and_starts_aga
     assert not stages(session.play(6, new=wrong))
     events = session.play(2, new=right)
     assert only(ModelStageChanged, events).performance.drawdown == 6
-    assert "new has lost its vote" in only(AlertRaised, events).text
+    assert only(AlertRaised, events).code == "model_lost_vote"
     assert voters(events) == 2 * [["m0", "m1", "m2"]]
     assert all_of(CandidateScored, events)[-1].performance.outcomes == 1
 
@@ -263,9 +263,9 @@ def test_a_lead_over_one_incumbent_does_not_count_against_the_next() -> None:
     for _ in range(2):
         session.play(40, new=right, newer=mostly)
         assert stages(session.promote())
-    assert "it has 0 of the 30 outcomes" in only(AlertRaised, session.promote("newer")).text
+    assert only(AlertRaised, session.promote("newer")).facts["outcomes"] == 0
     session.play(40, new=right, newer=mostly)
-    assert "behind the incumbent" in only(AlertRaised, session.promote("newer")).text
+    assert only(AlertRaised, session.promote("newer")).facts["reason"] == "behind_incumbent"
 
 
 @pytest.mark.parametrize("model", ["m0", "new"])
@@ -330,7 +330,7 @@ def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> No
     assert session.bias() is None
     events = session.send(verdict(requests["m1"], "BUY")) + session.send(verdict(requests["m2"], "HOLD"))
     assert {vote.model: vote.failure for vote in only(ConsensusFailed, events).votes}["new"] == "lost its vote"
-    assert "it has no vote" in only(AlertRaised, session.command(DemotionRequested, model="new")).text
+    assert only(AlertRaised, session.command(DemotionRequested, model="new")).facts["reason"] == "has_no_vote"
 
 
 @pytest.mark.slow

@@ -102,7 +102,7 @@ def test_the_desk_does_not_trust_the_search(tmp_path: Path, fault: dict[str, Any
     scene, request = waiting(tmp_path, text={"sources": ["SEC"]})
     emitted = scene.send(request.answer(at(15.01), (replace(PASSAGE, **fault), PASSAGE)))
     assert [each for each in only(QuestionAsked, emitted).prompt if isinstance(each, Passage)] == [PASSAGE]
-    assert "lacks passages" in only(AlertRaised, emitted).text
+    assert only(AlertRaised, emitted).code == "passages_missing"
 
 
 def test_a_late_search_costs_the_passages_but_not_the_vote(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_a_late_search_costs_the_passages_but_not_the_vote(tmp_path: Path) -> No
     assert scene.desk.decision_due_at == request.deadline_at
     emitted = scene.send(clock(15.2), request.answer(at(15.3), (PASSAGE,)))
     assert PASSAGE not in only(QuestionAsked, emitted).prompt
-    assert "too slow" in only(AlertRaised, emitted).text
+    assert only(AlertRaised, emitted).facts["reason"] == "search_too_slow"
 
 
 def test_a_passage_is_masked(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from tests.support.simulation.checker import LIQUIDATION
 from tests.support.simulation.hostile import Run, Scenario
 from tests.support.strategies.rules import rule_file
 
+FALSE_ALARMS = "stray_answer", "exits_keep_failing", "partial_exits_keep_failing"
+
 FLOOD = 25
 ANSWERS = {
     "grid": "[Want(side * i / 4, limit=close - away * (i - rung), stop_pct=9 * pct) for i in range(5) if i != rung]",
@@ -103,5 +105,5 @@ def false_alarms(run: Run) -> Iterator[Violation]:
     for event in run.events:
         if isinstance(event, BreakerTripped) and event.rule == "invariant" and event.cause not in liquidations:
             yield Violation("false alarm", event.observed_at, event.key, event.reason)
-        elif isinstance(event, AlertRaised) and ("reconcile" in event.text or "is still open" in event.text):
+        elif isinstance(event, AlertRaised) and event.code in FALSE_ALARMS:
             yield Violation("false alarm", event.observed_at, event.key, event.text)

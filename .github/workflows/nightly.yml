@@ -22,6 +22,13 @@ jobs:
         with:
           python-version-file: .python-version
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 # the manual's tests need a network namespace
+      - name: Fetch the other projects' recordings
+        run: |
+          export QUORUM_CLONES="$RUNNER_TEMP/clones"
+          echo "QUORUM_CLONES=$QUORUM_CLONES" >>"$GITHUB_ENV"
+          make setup
+          .venv/bin/python -m tests.support.clones >"$RUNNER_TEMP/fetch.sh"
+          sh -e "$RUNNER_TEMP/fetch.sh"
       - run: .ci/run nightly
 
   seeds:

@@ -35,6 +35,7 @@ from tests.support.pinned import pinned
 PARTITIONS = range(4)
 BOOKS = [next(name for n in count() if partition_of(name := f"book-{n}") == partition) for partition in PARTITIONS]
 TICKS_PER_S = 100
+MAX_UNACKNOWLEDGED = 90 * TICKS_PER_S
 SWING_S = 4
 """Seconds after which the price turns, and with it every book, between long and short."""
 SETTINGS = {
@@ -74,7 +75,8 @@ class FourBooks(Session):
                 tick = json.loads(message.value() or b"")
                 self.acknowledged[tick["key"]].append(tick["id"])
 
-        producer = Producer({**CLIENT, "bootstrap.servers": self.kafka.bootstrap, "enable.idempotence": True})
+        settings = {**CLIENT, "bootstrap.servers": self.kafka.bootstrap, "enable.idempotence": True}
+        producer = Producer(settings)
         numbers = count()
         while not stopping.wait(len(BOOKS) / TICKS_PER_S):
             now = time.time_ns()
@@ -84,7 +86,10 @@ class FourBooks(Session):
                 tick = {**head, "key": key, "price": price, "size": 1_000}
                 producer.produce("ticks", json.dumps(tick), key, on_delivery=note)
             producer.poll(0)
-        producer.flush(PATIENCE_S)
+
+            # A producer sometimes never finds a restarted broker again. Its unacknowledged ticks do not count.
+            if len(producer) > MAX_UNACKNOWLEDGED:
+                producer = Producer(settings)
 
     def await_trades(self) -> None:
         """Wait until each book has decided and filled a new order, which a stopped book cannot do."""

@@ -1,5 +1,6 @@
 """Apache Kafka lets a new writer end its predecessor's hanging transaction, as the simulated cluster does."""
 
+import time
 from contextlib import closing
 
 from confluent_kafka.admin import NewTopic
@@ -32,7 +33,7 @@ def write_clock_events(kafka: Kafka, how_many: int) -> None:
     with closing(Journal(kafka, KEPT)) as journal:
         journal.open()
         for _ in range(how_many):
-            journal.write([journal.next_record(journal.clock_event(BOOK, 1), BOOK)])
+            journal.write([journal.next_record(journal.clock_event(BOOK, time.time_ns()), BOOK)])
     await_commits(kafka, JOURNAL, KEPT)
 
 

@@ -27,6 +27,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.parse import parse_book, restated, with_values
+from quorum.schemas.book.strategy import RULE_NAMES
 from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
 from quorum.schemas.migrations.books import as_the_user_stated, settings_as_they_ran
@@ -36,8 +37,6 @@ from quorum.user_code.consent import admit, gets_keys
 from quorum.user_code.trust import allow_without_keys, trust
 from quorum.user_code.weights import read_weights
 
-BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
-"""Values of `strategy.rule` that stand for no file."""
 DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
@@ -57,7 +56,7 @@ def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False)
     book = admit_book(settings, path)
     if not is_sample:
         require_checked(book, path)
-    if book.code or any(book.prompts):
+    if book.code or book.strategy.settings or any(book.prompts):
         from quorum.strategies.runtime import check_code
 
         check_code(book)
@@ -188,7 +187,7 @@ def _load_files(data: dict[str, Any], path: Path, read: ReadCode) -> dict[str, A
     if data.get("continues") and isinstance(data["continues"], str):
         data["continues"] = str((path.parent / data["continues"]).absolute())
     strategy = data.get("strategy")
-    if isinstance(strategy, dict) and strategy.get("rule", "none") not in BUILT_IN:
+    if isinstance(strategy, dict) and strategy.get("rule", "none") not in RULE_NAMES:
         strategy["rule"] = _rule_named(strategy["rule"], path, read)
     risk = data.get("risk")
     if isinstance(risk, dict) and risk.get("code") is not None:
@@ -227,7 +226,7 @@ def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
         return library()[name]
 
     files = [file.name for file in path.parent.glob("*.py")]
-    close = get_close_matches(str(name), [*files, *BUILT_IN, *library()], n=1)
+    close = get_close_matches(str(name), [*files, *RULE_NAMES, *library()], n=1)
     guess = f"; did you mean {close[0]}?" if close else ""
     raise BookError(f"strategy.rule must name a .py file, or a rule from `quorum strategy list`{guess}").in_file(path)
 

@@ -23,12 +23,13 @@ from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import Scalar, parse_book, restated, with_values, without_values
+from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
 from quorum.series.parameters import Setting, settings_in
 from quorum.strategies.host.loading import rule_in
-from quorum.strategies.library import library
+from quorum.strategies.library import file_of_rule, library
 from quorum.strategies.runtime import live, require_trusted
 
 SECTIONS = (
@@ -49,8 +50,7 @@ MAX_LISTED_INSTRUMENTS = 20
 PARAMETER = "strategy.with."
 ALLOW = "allow."
 """With a code, a switch for that entry of `replay.allow`. A form has no field for a list."""
-BUILT_IN_RULES = {
-    "ema_cross": "Long while the fast moving average is above the slow one, else short.",
+WITHOUT_RULE = {
     "none": "No rule: only the models' vote counts.",
     "portfolio_vote": "No rule: the models vote on the weights of all instruments.",
 }
@@ -125,8 +125,9 @@ def changeable(book: Book, files: Mapping[str, Code] | None = None) -> Changeabl
     options = []
     chosen = next(name for name, rule in rules.items() if rule == own.rule)
     for name, rule in rules.items():
+        strategy = own if name == chosen else msgspec.structs.replace(own, rule=rule, settings={})
         try:
-            options.append(rule_option(name, rule, own.settings if name == chosen else {}))
+            options.append(rule_option(name, strategy.rule, strategy.parameters(book.features)))
         except BookError as error:
             if name == chosen:  # the others are voters or risk checks
                 options.append(RuleOption(name, str(error), []))
@@ -190,7 +191,7 @@ def _models(book: Book) -> list[ModelOption]:
 
 
 def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str | Code]:
-    rules: dict[str, str | Code] = {name: name for name in BUILT_IN_RULES}
+    rules: dict[str, str | Code] = {name: name for name in (DEFAULT_RULE, *WITHOUT_RULE)}
     rules |= {name: code for name, code in library().items() if name not in rules} | dict(files or {})
     own = book.strategy.rule
     return rules if own in rules.values() else {str(own): own, **rules}
@@ -198,14 +199,15 @@ def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str
 
 def rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
     """Describe a rule, with `values` in place of its defaults. Raises BookError unless it is a trusted rule."""
-    if isinstance(rule, str):
-        return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
+    code = file_of_rule(rule)
+    if code is None:
+        return RuleOption(name, WITHOUT_RULE.get(str(rule), _EXTERNAL), [])
     about = ["A rule of your own."]
     settings = []
-    if rule.files is None:  # loading a model would run its libraries
-        require_trusted(rule)
-        defined = live()(rule)
-        found = rule_in(rule, defined)
+    if code.files is None:  # loading a model would run its libraries
+        require_trusted(code)
+        defined = live()(code)
+        found = rule_in(code, defined)
         about = [" ".join(str(each).split()) for each in (defined.get("__doc__"), found.function.__doc__) if each]
         settings = settings_in(found())
     helps = {each.path: _help_of(each) for each in settings}

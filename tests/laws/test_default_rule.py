@@ -9,6 +9,7 @@ from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import IdleSettingError
 from quorum.strategies.library import library
+from tests.support.architecture.tree import packages, sources
 from tests.support.research.daily_bars import walk
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
@@ -63,3 +64,8 @@ def test_a_period_that_nothing_reads_is_refused():
 def test_the_parameters_of_another_rule_do_not_outlast_a_change_to_it():
     settings = {"name": "book", "instruments": [{"id": "A@x"}], "strategy": {"with": {"buy": 25}}}
     assert parse_book(with_values(settings, {"strategy.rule": DEFAULT_RULE})).strategy.settings == {}
+
+
+def test_only_the_settings_of_a_strategy_name_it():
+    naming = [source.path for package in packages() for source in sources(package) if DEFAULT_RULE in source.text]
+    assert sorted(naming) == ["quorum/strategies/library/ema_cross.py", "schemas/book/strategy.py"]

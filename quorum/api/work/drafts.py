@@ -41,6 +41,7 @@ from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.parse import Scalar, with_values
+from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
@@ -165,7 +166,7 @@ class Planner:
         code = rules.get(rule)
         fitted = self._fitted(folder)
         is_portfolio = code.has_portfolio if code else rule == "portfolio_vote"
-        rule = rule if code or is_portfolio else "ema_cross"  # any other name is checked as a change
+        rule = rule if code or is_portfolio else DEFAULT_RULE  # any other name is checked as a change
         text = book_yaml("new", fitted, "", base, file=base, rule=rule, has_portfolio=is_portfolio)
         return dict(parse_yaml(text))
 
@@ -437,8 +438,6 @@ class Planner:
         paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.take_profit_atr"]
         paths += ["venue.taker_bps", "features.bar_s"]
         paths += ["instruments.0.shortable"] if len(book.instruments) == 1 else []
-        if (self._draft.rule or self.options.rule) == "ema_cross":
-            paths += ["features.ema_fast", "features.ema_slow"]
         if book.analysts.models if models is None else models:
             paths += ["strategy.mode", "consensus.agree", "analysts.every_min"]
         if self.run:

@@ -46,10 +46,10 @@ def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> 
     features = book.features
     strategy = book.strategy
     bars = span_ns // (features.bar_s * NS_PER_S)
-    if strategy.rule == "ema_cross" and bars < features.ema_slow:
+    if bars < (needed := strategy.warm_up_bars(features)):
         return (
-            f"the run spans only {bars:,} bars, but the slow average needs {features.ema_slow:,}",
-            "replay a longer span or lower features.ema_slow",
+            f"the run spans only {bars:,} bars, but the rule needs {needed:,}",
+            "replay a longer span or lower the periods under features",
         )
     if strategy.mode == "advisory":
         hint = "features" if isinstance(strategy.rule, str) else "its warm-up (`quorum strategy check BOOK.yaml`)"
@@ -136,7 +136,7 @@ def cautions(book: Book, archive: Archive, *, has_record: bool, has_past: bool =
     """
     if book.strategy.mode == "advisory":
         if book.strategy.rule == "none":
-            yield "strategy.mode is advisory, which needs a rule, but strategy.rule is none; set it to ema_cross"
+            yield "strategy.mode is advisory, which needs a rule, but strategy.rule is none; name one"
     elif not has_record:
         yield from _too_few_votes(book, archive)
     if not has_past:
@@ -168,12 +168,12 @@ def _shows_texts(book: Book, archive: Archive) -> bool:
 
 
 def _too_few_bars(book: Book, archive: Archive) -> Iterator[str]:
-    """Yield a caution if the slow average needs more bars than the replay has."""
+    """Yield a caution if the rule needs more bars than the replay has."""
     first, last = archive.span
     bars = (last - first) // (book.features.bar_s * NS_PER_S) + 1
-    needed = book.features.ema_slow
-    if book.strategy.rule == "ema_cross" and book.strategy.mode != "override" and bars < needed:
-        yield f"there are at most {bars:,} bars, but features.ema_slow needs {needed:,}; replay more, or lower it"
+    needed = book.strategy.warm_up_bars(book.features)
+    if book.strategy.mode != "override" and bars < needed:
+        yield f"there are at most {bars:,} bars, but the rule needs {needed:,}; replay more, or lower its periods"
 
 
 def _too_small(book: Book) -> Iterator[str]:

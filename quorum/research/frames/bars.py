@@ -26,6 +26,7 @@ from quorum.research.frames.tables import Labels
 from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import ArchiveError
 
 REMEMBERED = 4
@@ -104,7 +105,7 @@ class ImportedBars:
     def book(self) -> dict[str, Any]:
         """The book that `quorum new` would write for the bars."""
         fitted = fitted_to_inventory(self._inventory, str(self.folder), ())
-        return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule="ema_cross")))
+        return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule=DEFAULT_RULE)))
 
     def seen_by(self, book: Book) -> tuple[np.ndarray, ...]:
         """Return five arrays that describe the imported bars as a book reads them, in the order of the table.

@@ -7,16 +7,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import ModuleType
 
-from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.series.checks import checks_in
 from quorum.series.define import Definition, Function
+from quorum.series.parameters import with_settings
 from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.host.functions import as_strategy, text_of
 from quorum.strategies.host.habits import PORTING
-from quorum.strategies.library import built_in_name, library
+from quorum.strategies.library import built_in_name, file_of_rule
 from quorum.user_code.consent import guard_keys, vouch_for
 
 Load = Callable[[Code], Mapping[str, object]]
@@ -100,23 +100,24 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
 
 
 def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
-    """Load a book's strategy from its file, or the built-in `ema_cross`.
+    """Load a book's strategy from its file.
 
-    Return None if it has neither. Raises BookError unless the file defines exactly one strategy, or if it has risk
+    Return None if it has none. Raises BookError unless the file defines exactly one strategy, or if it has risk
     checks but is not `risk.code`.
     """
-    if code := book.strategy.code:
-        defined = load(code)
-        if checks_in(defined) and code != book.risk.code:
-            raise BookError("its @risk_check and @breaker functions run only if it is named as risk.code").in_file(
-                code.file
-            )
-        return rule_in(code, defined)
-    if book.strategy.rule != "ema_cross":
+    code = file_of_rule(book.strategy.rule)
+    if code is None:
         return None
 
-    code = library()["ema_cross"]
-    cross = rule_in(code, load(code))
-    periods = book.features.ema_fast, book.features.ema_slow
-    cross.function.__defaults__ = tuple(ema(each, adjusted_close) for each in periods)  # a dividend is no fall
-    return replace(cross, reenters=book.strategy.mode != "advisory")  # the desk then waits for a new vote
+    defined = load(code)
+    if checks_in(defined) and code != book.risk.code:
+        error = BookError("its @risk_check and @breaker functions run only if it is named as risk.code")
+        raise error.in_file(code.file)
+    strategy = rule_in(code, defined)
+
+    # The file has run anew, so its function is this book's alone.
+    if book.strategy.features_read:
+        with as_book_error(code.file):
+            configured = with_settings(strategy(), book.strategy.parameters(book.features))
+        strategy.function.__defaults__ = configured.arguments
+    return replace(strategy, reenters=True) if book.strategy.reenters_on_a_vote else strategy

@@ -205,7 +205,7 @@ def test_reports_too_few_bars_for_the_slow_average(tmp_path: Path) -> None:
     run.price(BTC, START, 100.0)
     run.price(BTC, START + 10 * 60 * 10**9, 100.0)
     run.mark(START + 3600 * 10**9)
-    assert "only 10 bars, but the slow average needs 50" in finish(run.write(), {}, report=False).caveats[0]
+    assert "only 10 bars, but the rule needs 50" in finish(run.write(), {}, report=False).caveats[0]
 
 
 def test_a_run_that_traded_has_no_caveats(tmp_path: Path) -> None:

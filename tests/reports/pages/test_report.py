@@ -223,7 +223,7 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
     text = words(Page(run.root / "report.html"))
     assert "became 100,000.00 USD without a trade in" in text
     assert "Return: 0.00 %" in text
-    assert text.count("No trade was made: the run spans only 0 bars, but the slow average needs 50;") == 1
+    assert text.count("No trade was made: the run spans only 0 bars, but the rule needs 50;") == 1
     assert "Verdicts" not in text
     assert "With 0 daily returns, annual figures say little." in text
 

@@ -36,6 +36,8 @@ class Market(Record, frozen=True, kw_only=True):
     price_band: Decimal = Decimal("0.01")
     """Share above the ask that a market buy's limit may be. Venues refuse limits that are far away."""
     has_stops: bool = True
+    has_only_day_orders: bool = False
+    """Whether the venue says that its stops end at each close. A running executor renews any stop that has ended."""
     has_ioc: bool = True
     """Whether it cancels the rest of an immediate-or-cancel order itself. If not, that is sent as a day order."""
     has_oco: bool = False
@@ -154,6 +156,8 @@ class OrderReport(Record, frozen=True, kw_only=True):
     reason: str = ""
     trigger_price: Decimal | None = None
     """Of a resting stop. Without it, an edit of the trigger goes unnoticed."""
+    expires_at: int | None = None
+    """When the venue will end an open order by itself; None if it will not, or does not say."""
     is_inactive: bool = False
     """Whether the venue holds an open order back. It may still trade, or never."""
     is_estimate: bool = False
@@ -213,11 +217,16 @@ class Holdings(Record, frozen=True, kw_only=True):
 
 
 class Quote(Record, frozen=True, kw_only=True):
-    """Best bid and ask."""
+    """The venue's latest price: its best bid and ask, or a last trade as both."""
 
     instrument: str
     bid: Decimal
     ask: Decimal
+    at: int | None = None
+    """The time that the venue gives for it, converted to the local clock. None if it gives none, as for a live order
+    book: the price then counts as of the answer."""
+    is_indicative: bool = False
+    """Whether it is a last trade, or the quote of one exchange among many, and so not what an order would trade at."""
 
 
 class Access(Record, frozen=True, kw_only=True):

@@ -9,9 +9,9 @@ A stop may have sold new shares while the executor was down. Its trades are book
 
 from decimal import Decimal
 
-from quorum.agents.executor import log
+from quorum.agents.executor import log, prices
 from quorum.agents.executor.calls import Priority, VenueCall
-from quorum.agents.executor.constants import FAST_POLL_NS, RECONCILE_NS, WRITE_OFF_COMMAND
+from quorum.agents.executor.constants import RECONCILE_NS, WRITE_OFF_COMMAND
 from quorum.agents.executor.instrument import PendingAction, TradedInstrument, UnbookedTrade
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.orders import TrackedPlacement
@@ -78,7 +78,7 @@ def _are_old_orders_finished(state: ExecutorState, instrument: TradedInstrument)
 def calls_before_action(instrument: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls needed before a split or a delisting is applied: cancel open orders, and read a quote."""
     cancels = [VenueCall(Priority.CANCEL, placement) for placement in instrument.working_placements.values()]
-    read_quote = VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + FAST_POLL_NS)
+    read_quote = VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), prices.next_read_at(instrument))
     return [*cancels, read_quote]
 
 
@@ -170,14 +170,13 @@ def _bid_after_split(instrument: TradedInstrument, split: CorporateActionApplied
     """Return the bid that may show whether the venue has made a split, or None if there is none yet."""
     # A broker has until the open to make a split. Before that, its old shares may still be quoted, and a move of their
     # price would be mistaken for the split.
-    is_closed = instrument.calendar is not None and instrument.calendar.opens_at(now) > now
     old_holding = instrument.owner_holding + instrument.position
     has_old_shares = instrument.position != ZERO and instrument.account_holding == old_holding
-    if is_closed and has_old_shares:
+    if instrument.is_closed(now) and has_old_shares:
         return None
 
     # Only a quote that was read after the book applied the split can show it.
-    if instrument.quote is None or instrument.quoted_at <= split.observed_at:
+    if instrument.quote is None or instrument.quote_read_at <= split.observed_at:
         return None
     return instrument.quote.bid
 

@@ -1,6 +1,6 @@
 """Hands the venue's answer to a command, or the failure of that call, to the modules that deal with it."""
 
-from quorum.agents.executor import markets, pacing, reconcile, reports, share_count, trades, unlogged
+from quorum.agents.executor import markets, pacing, prices, reconcile, reports, share_count, trades, unlogged
 from quorum.agents.executor.constants import FAST_POLL_NS, POLL_NS, RECONCILE_NS
 from quorum.agents.executor.messages import (
     Amend,
@@ -119,7 +119,4 @@ def _apply_result(state: ExecutorState, answer: VenueAnswer) -> None:  # noqa: C
                 instrument.holdings_answer_number = state.answer_number
                 share_count.on_holdings(state, instrument)
         case ReadQuote(instrument_id):
-            instrument = state.instruments[instrument_id]
-            instrument.quote = result
-            instrument.quoted_at = state.now
-            instrument.last_price = result.bid
+            prices.on_quote(state.instruments[instrument_id], result, state.now)

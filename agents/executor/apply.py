@@ -232,7 +232,7 @@ def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: Pl
     # fill, the next one must wait for a new quote at the limit.
     if order.is_limit_exit:
         order.level_reached_at = 0
-        instrument.quoted_at = 0
+        instrument.quote_read_at = 0
 
     # A stop or a take-profit is sent as a market order only after its price has been reached.
     if order.role in PROTECTIVE and event.order_type == "market":
@@ -350,6 +350,7 @@ def _apply_fill(state: ExecutorState, instrument: TradedInstrument, fill: OrderF
         return  # no executor writes such a fill
     instrument.booked_at_by_event_id[fill.id] = fill.occurred_at
     instrument.last_price = fill.price
+    instrument.repriced_at = max(instrument.repriced_at, fill.occurred_at)
     _advance_trades_booked_until(instrument, client_id, fill.occurred_at)
 
     # The book has had shares now, which a split would change. So if the account's holding changes without a trade, even
@@ -395,7 +396,7 @@ def _add_fill_to_order(instrument: TradedInstrument, order: RequestedOrder, fill
     order.is_triggered |= order.role in PROTECTIVE
     if order.role != "entry":
         return
-    instrument.lots.setdefault(fill.order, VenueLot(fill.price))
+    instrument.lots.setdefault(fill.order, VenueLot(fill.price, is_taken_over=bool(order.request.takeover_price)))
 
     # Orders normally wait until the broker's count of the shares rules out a split. But that count may lag behind a
     # fresh fill, whose stop must not wait. `now` is 0 while a restart replays the log, and then no fill is fresh.

@@ -84,6 +84,7 @@ def restate_after_corporate_action(instrument: TradedInstrument, action_id: str)
     instrument.position = position.quantity
     instrument.cost = position.cost
     instrument.last_price = action.price
+    instrument.repriced_at = max(instrument.repriced_at, action.observed_at)
 
     # The executor cancels its orders at the venue before it applies the action, so any placement left is given up. What
     # the account was found to lack is in old shares, and the next reconciliation measures it again.

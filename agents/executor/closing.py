@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.executor import auctions, stop_slices
+from quorum.agents.executor import auctions, stop_renewal, stop_slices
 from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
 from quorum.agents.executor.constants import FAST_POLL_NS, MAX_LOST_CLOSES, POLL_NS
 from quorum.agents.executor.instrument import TradedInstrument
@@ -71,6 +71,7 @@ def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> I
                 yield VenueCall(Priority.CANCEL, placement, amendment=amendment)
         elif _is_oversized_close(instrument, placement):
             yield VenueCall(Priority.CANCEL, placement)
+    yield from stop_renewal.renewal_calls(state, instrument)
 
     # Place those that are missing. While the position is in doubt, a stop or an exit could open an opposite one.
     # Resting limit exits may need canceling even then, so `_resting_limit_calls` makes that check itself.
@@ -86,7 +87,7 @@ def closing_order_calls(state: ExecutorState, instrument: TradedInstrument) -> I
     if limit_exits or protective_orders:
         all_rest = not limit_exits and all(rests_in_full(instrument, protective) for protective in protective_orders)
         interval_ns = POLL_NS if all_rest else FAST_POLL_NS
-        yield VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + interval_ns)
+        yield VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quote_read_at + interval_ns)
 
 
 def _is_oversized_close(instrument: TradedInstrument, placement: TrackedPlacement) -> bool:

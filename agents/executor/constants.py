@@ -9,7 +9,7 @@ SEND_WITHIN_NS = 5 * NS_PER_S
 POLL_NS = 10 * NS_PER_S
 """Orders, trades and prices are read at this interval while something rests at the venue."""
 FAST_POLL_NS = 2 * NS_PER_S
-"""Prices are read at this interval while a trigger does not rest at the venue. An older quote is not used."""
+"""Prices are read at this interval while a trigger does not rest at the venue. An earlier read is not used."""
 RECONCILE_NS = NS_PER_MIN
 """Book and venue are compared at this interval while nothing is in doubt."""
 READ_OVERLAP_NS = 5 * NS_PER_MIN
@@ -20,7 +20,7 @@ MIN_FRACTION_AFTER_FEES = Decimal("0.98")
 """At least this fraction of a spot entry is assumed to be left at its stop, after fees and slippage."""
 
 MAX_FAILURES = 3
-"""After this many failures in a row, an order or a read is given up, or a stop closes its position."""
+"""After this many failures in a row, an order or a read is given up, or a stop closes what the book has bought."""
 MAX_LOST_CLOSES = 2
 """After this many undelivered placements of a closing order in a row, the stop is no longer canceled for it at once."""
 MAX_CANCELS = 5

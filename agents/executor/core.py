@@ -2,7 +2,7 @@
 
     a request  is added to the state                              apply.py
     an answer  becomes events                                     answers.py, and from there reports.py, trades.py,
-                                                                  reconcile.py and markets.py
+                                                                  reconcile.py, markets.py and prices.py
     a tick     updates the status of the orders,                  protection.py, entries.py, auctions.py
                compares what should be at the venue with what is, closing.py, entries.py, share_count.py
                and gives the one most urgent command              pacing.py

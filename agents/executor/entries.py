@@ -6,7 +6,7 @@ fill without a fresh check of the limits, the price and the position.
 
 from collections.abc import Iterable, Iterator
 
-from quorum.agents.executor import auctions, buying_power, log
+from quorum.agents.executor import auctions, buying_power, log, prices
 from quorum.agents.executor.calls import Priority, VenueCall
 from quorum.agents.executor.constants import FAST_POLL_NS, POLL_NS, RECONCILE_NS
 from quorum.agents.executor.entry_checks import (
@@ -16,13 +16,14 @@ from quorum.agents.executor.entry_checks import (
     opposes_owner,
     stops_of,
     why_rejected,
+    why_unprotectable,
 )
 from quorum.agents.executor.entry_orders import PRICE_MARGIN, plan_or_end_entry, worst_unit_notional
 from quorum.agents.executor.instrument import TradedInstrument, backed_quantity
 from quorum.agents.executor.messages import Find, ReadHoldings, ReadOrders, ReadQuote
 from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement
 from quorum.agents.executor.protective_orders import active_protective_orders, are_stops_lifted_for_add
-from quorum.agents.executor.state import ExecutorState
+from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, floor_to_step, plain
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_S
@@ -60,7 +61,8 @@ def update_entries(state: ExecutorState, instrument: TradedInstrument) -> None:
 def _take_over(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> None:
     """Report a fill that moves a position from the account's owner to the book. Nothing is sent to the venue.
 
-    It waits until book and venue are reconciled, and fills no more than the account really holds.
+    It waits until book and venue are reconciled, and fills no more than the account really holds. A holding that could
+    get no stop is left to the owner.
     """
     if not entry.is_wanted or instrument.first_reconciled_at == 0 or _must_wait(state, instrument, entry):
         return
@@ -70,6 +72,12 @@ def _take_over(state: ExecutorState, instrument: TradedInstrument, entry: Reques
     quantity = floor_to_step(held, instrument.market.lot_size)
     if quantity == ZERO:
         log.end_order(state, entry, OrderRejected, "the account does not hold the position to take over")
+        return
+    if obstacle := why_unprotectable(instrument, entry, quantity):
+        text = f"the holding is left to you, because it could get no stop: {obstacle}"
+        advice = "To have it taken over, remove the cause, change its stop in `holdings`, and apply the book again."
+        log.report_mismatch(state, VenueMismatch("stop", request.instrument, text, advice, halts=False))
+        log.end_order(state, entry, OrderRejected, obstacle)
         return
 
     log.accept_order(state, entry)
@@ -105,7 +113,7 @@ def _update_entry_not_at_venue(state: ExecutorState, instrument: TradedInstrumen
         log.end_order(state, entry, OrderRejected, rejection)
     elif entry.request.is_stop_entry:
         log.accept_order(state, entry)
-        instrument.update_level_reached_at(entry, entry.request.trigger_price or ZERO, state.now)
+        prices.watch_level(instrument, entry, entry.request.trigger_price or ZERO, state.now)
 
 
 def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> str:
@@ -167,7 +175,7 @@ def entry_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     unsent = (entry for entry in wanted if not (instrument.placements_of(entry) or entry.request.takeover_price))
     sendable = [entry for entry in unsent if auctions.may_send_now(state, instrument, entry)]
     if any(entry.request.is_stop_entry for entry in sendable):
-        yield VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + FAST_POLL_NS)
+        yield VenueCall(Priority.POLL, ReadQuote(instrument.market.instrument), prices.next_read_at(instrument))
 
     # A stop entry is due only while the price is beyond its trigger.
     due_entries = (entry for entry in sendable if not entry.request.is_stop_entry or entry.level_reached_at != 0)
@@ -213,13 +221,17 @@ def _next_entry_call(state: ExecutorState, instrument: TradedInstrument, entry: 
     max_quote_age_ns = 2 * max(POLL_NS, len(with_position) * FAST_POLL_NS)
     for traded_id, traded in with_position.items():
         can_be_quoted = traded.is_listed_at_venue and not state.keeps_failing(ReadQuote, traded_id)
-        if can_be_quoted and state.now - traded.quoted_at > max_quote_age_ns:
+        if can_be_quoted and state.now - traded.quote_read_at > max_quote_age_ns:
             yield VenueCall(Priority.ENTER, ReadQuote(traded_id), due_at)
             return
 
-    price = instrument.fresh_price(entry.request.side, state.now)
+    # If the venue has only an old price, the entry waits for a new one until its deadline.
+    price = prices.market_price(instrument, entry.request.side, state.now)
     if price is None:
-        yield VenueCall(Priority.ENTER, ReadQuote(instrument.market.instrument), due_at)
+        read_at = prices.next_read_at(instrument)
+        yield VenueCall(
+            Priority.ENTER, ReadQuote(instrument.market.instrument), read_at if read_at > state.now else due_at
+        )
         return
 
     cost = entry.remaining * worst_unit_notional(instrument.market, entry.request, price, PRICE_MARGIN)

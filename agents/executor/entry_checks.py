@@ -6,6 +6,7 @@ Each check is a query, and returns a reason that is empty if the entry passes. `
 from decimal import Decimal
 from typing import NamedTuple
 
+from quorum.agents.executor import prices
 from quorum.agents.executor.constants import FAST_POLL_NS, MIN_FRACTION_AFTER_FEES
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.orders import RequestedOrder
@@ -89,6 +90,29 @@ def _why_banned_by_venue(state: ExecutorState, instrument: TradedInstrument, ent
     return AGAINST_OWNER if opposes_owner(instrument, entry) else instrument.entry_ban
 
 
+def why_unprotectable(instrument: TradedInstrument, takeover: RequestedOrder, quantity: Decimal) -> str:
+    """Return why `quantity` of the owner's holding could get no stop if the book took it over, or an empty string."""
+    market = instrument.market
+    stops = stops_of(instrument, takeover)
+    if not stops:
+        return ""
+    if market.status != "trading":
+        return f"the venue has {market.status} it"
+    if _is_unsellable_at_stop(instrument, takeover, quantity, takeover.request.takeover_price or ZERO):
+        return "at its stop, it would be below the venue's minimum order"
+
+    # The owner's closing orders must fit into what the owner keeps. Beside a stop, they would lock the same shares or
+    # sell them twice. A one-sided market takes no stop beside an order in the position's direction either.
+    closing = [order for order in instrument.owner_orders if order.side != takeover.request.side]
+    opening = [order for order in instrument.owner_orders if order.side == takeover.request.side]
+    closing_quantity = total(order.quantity - order.filled for order in closing)
+    if closing_quantity > abs(instrument.owner_holding) - quantity and not market.has_reduce_only:
+        return f"your open order {closing[0].venue_order} would close it too"
+    if opening and market.is_one_sided:
+        return f"the venue takes no stop beside your open order {opening[0].venue_order}"
+    return ""
+
+
 def has_reached_protective_level(instrument: TradedInstrument, entry: RequestedOrder, price: Decimal, now: int) -> bool:
     """Return whether the price has already reached an entry's stop or take-profit, which would close it at once."""
     # The entry would fill at the market's `price`, or at its limit if that is better for the book.
@@ -98,7 +122,8 @@ def has_reached_protective_level(instrument: TradedInstrument, entry: RequestedO
     # A stop is compared with the quote at which it would trade (the bid for a sale), a take-profit with the fill.
     for order in instrument.orders.values():
         if order.role in PROTECTIVE and order.lot_id == entry.lot_id and order.is_wanted:
-            compared_price = instrument.fresh_price(order.request.side, now) if order.role == "stop" else fill_price
+            stop_price = prices.market_price(instrument, order.request.side, now)
+            compared_price = stop_price if order.role == "stop" else fill_price
             trigger_price = order.request.trigger_price
             if compared_price and trigger_price and has_reached(order.request, trigger_price, compared_price):
                 return True

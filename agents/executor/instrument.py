@@ -12,10 +12,9 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-from quorum.agents.executor.constants import FAST_POLL_NS, POLL_NS
+from quorum.agents.executor.constants import POLL_NS
 from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement, series_of
 from quorum.ledger.money import UNLIMITED, ZERO, total
-from quorum.ledger.triggers import has_reached
 from quorum.market.calendar import Calendar
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import ReleaseRequested, Side
@@ -32,6 +31,8 @@ class VenueLot(Struct):
 
     first_fill_price: Decimal
     quantity: Decimal = ZERO
+    is_taken_over: bool = False
+    """Whether it was the owner's holding, and not bought by the book."""
 
 
 class UnbookedTrade(Struct, frozen=True):
@@ -76,6 +77,8 @@ class TradedInstrument(Struct):
     position: Decimal = ZERO
     cost: Decimal = ZERO
     last_price: Decimal = ZERO
+    repriced_at: int = 0
+    """The latest fill or split was at this time. An earlier price is not about the present position."""
     write_off_count: int = 0
     """The count keeps the ids of write-offs apart."""
     booked_at_by_event_id: dict[str, int] = {}
@@ -148,7 +151,10 @@ class TradedInstrument(Struct):
     unexplained_change: Decimal = ZERO
     """The last reconciliation found no trade for this change of the account's holding."""
     quote: Quote | None = None
-    quoted_at: int = 0
+    """This is the venue's latest price. `prices.py` says whether it may be acted on."""
+    quote_read_at: int = 0
+    priced_at: int = 0
+    """The venue says that the price is of this time."""
     first_bid_after_split: Decimal | None = None
     """This is set only while the split is pending."""
     shortfall: Decimal = ZERO
@@ -164,6 +170,8 @@ class TradedInstrument(Struct):
     """Since this time, something that is no listed order has locked some of the coins; 0 if nothing does."""
     alerted_blocking_order_id: str = ""
     """An alert has been raised for the `blocking_owner_order` with this id at the venue."""
+    has_alerted_day_stops: bool = False
+    """Whether the operator has been told that the venue takes stops only as day orders."""
 
     def placements_of(self, order: RequestedOrder) -> list[TrackedPlacement]:
         """Return the working placements that carry out one of the book's orders."""
@@ -251,27 +259,6 @@ class TradedInstrument(Struct):
         self.mark_position_stale()
         self.schedule_split_check()
 
-    def update_level_reached_at(self, order: RequestedOrder, level: Decimal, now: int) -> None:
-        """Record in `order.level_reached_at` since when quotes have been at `level`, its trigger or limit price.
-
-        Quotes outside trading hours do not count, except for a stop at a venue that has no stop orders.
-        """
-        calendar = None if order.role == "stop" and not self.market.has_stops else self.calendar
-        if calendar and any(calendar.opens_at(at) > at for at in (now, self.quoted_at)):  # the market is or was closed
-            order.level_reached_at = 0
-            return
-
-        price = self.fresh_price(order.request.side, now)
-        if price is None:
-            return
-        if not has_reached(order.request, level, price):
-            order.level_reached_at = 0
-        elif order.level_reached_at == 0:
-            # The order may have just filled at the venue, or the price may come from a split.
-            order.level_reached_at = self.quoted_at
-            self.mark_position_stale()
-            self.schedule_split_check()
-
     def closable_quantity(self, side: Side) -> Decimal:
         """Return the quantity that orders on a side can trade without opening a position.
 
@@ -281,11 +268,18 @@ class TradedInstrument(Struct):
             return ZERO
         return max((self.position if side == "sell" else -self.position) - self.shortfall, ZERO)
 
-    def fresh_price(self, side: Side, now: int) -> Decimal | None:
-        """Return the price at which a market order would trade, or None without a fresh quote."""
-        if self.quote is None or now - self.quoted_at >= FAST_POLL_NS:
-            return None
-        return self.quote.ask if side == "buy" else self.quote.bid
+    def is_closed(self, now: int) -> bool:
+        """Return whether the instrument has trading hours, and `now` is outside them."""
+        return self.calendar is not None and not self.calendar.is_open(now)
+
+    def awaits_open(self, now: int) -> bool:
+        """Return whether nothing can trade before the next open. Coins trade on, whatever hours the book gives them."""
+        return self.market.kind in ("margin", "future") and self.is_closed(now)
+
+    def protects_holding(self, stop: RequestedOrder) -> bool:
+        """Return whether a stop would sell what the book has taken over from the account's owner."""
+        lots = (lot for lot_id, lot in self.lots.items() if stop.request.protects in ("", lot_id))
+        return any(lot.is_taken_over for lot in lots)
 
     @property
     def orders_read_at(self) -> int:

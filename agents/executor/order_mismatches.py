@@ -6,12 +6,12 @@
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.executor import log
+from quorum.agents.executor import log, prices
 from quorum.agents.executor.constants import CLOSE_BY_HAND, FAST_POLL_NS, MAX_FAILURES, RECONCILE_NS
 from quorum.agents.executor.instrument import TradedInstrument, backed_quantity
 from quorum.agents.executor.messages import Cancel
 from quorum.agents.executor.orders import TrackedPlacement
-from quorum.agents.executor.protective_orders import active_protective_orders, lacks_stop
+from quorum.agents.executor.protective_orders import active_protective_orders, lacks_stop, rests_in_full
 from quorum.agents.executor.reports import is_stop_edited
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, floor_to_step, plain, total
@@ -124,7 +124,6 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     # A kill closes a position by triggering its stop or take-profit. Those requested after the last kill are exempt.
     protective_orders = active_protective_orders(instrument)
     is_killed = any(protective.order.request.observed_at <= state.killed_at for protective in protective_orders)
-    is_market_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
 
     # The unknown orders may go only if each is a closing order, and the stops in the log cover all that is held. The
     # proof of the latter is that two reconciliations in a row have reported the order with the advice to cancel it.
@@ -133,7 +132,7 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
         and _describe_not_in_log(report, CANCEL_ORDER_ADVICE) in state.confirmed_mismatches
         for report in reports
     )
-    if is_killed and is_market_open and are_all_redundant:
+    if is_killed and not instrument.is_closed(state.now) and are_all_redundant:
         report = min(reports, key=lambda report: bool(report.trigger_price))  # stops are canceled last
         yield _cancel_of_reported_order(report, state.now)
 
@@ -229,6 +228,15 @@ def _failing_closing_orders(instrument: TradedInstrument) -> Iterator[VenueMisma
             text = f"the venue answers, but does not take the {role_name(order.role)}"
             advice = "Protect or close the position at the venue now, and check that the account may still trade."
             yield VenueMismatch("stop", instrument_id, text, advice)
+
+
+def unwatched_stops(instrument: TradedInstrument, now: int) -> Iterator[VenueMismatch]:
+    """Yield a mismatch if a stop does not rest at the venue, and the executor has no price to watch it by."""
+    stops = (stop for stop in active_protective_orders(instrument) if stop.order.role == "stop")
+    if prices.has_price_stalled(instrument, now) and not all(rests_in_full(instrument, stop) for stop in stops):
+        text = "no stop rests at the venue, and its latest price is too old to trigger one"
+        advice = "Watch the position yourself until the venue has prices again."
+        yield VenueMismatch("stop", instrument.market.instrument, text, advice, halts=False)
 
 
 def describe_unfinished_work(instrument: TradedInstrument) -> str:

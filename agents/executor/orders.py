@@ -70,6 +70,8 @@ class RequestedOrder(Struct, eq=False):
     """This counts the placements in a row that were lost or, since the last restart, were throttled or too late."""
 
     failures: int = 0
+    refusals_while_closed: int = 0
+    """The venue has refused this stop so often outside trading hours. These are no `failures`."""
     retry_at: int = 0
     level_reached_at: int = 0
     """The price has been at or beyond the trigger, or an exit's limit, since this time; 0 if it is not."""
@@ -81,6 +83,8 @@ class RequestedOrder(Struct, eq=False):
     """Whether the operator has been told that the position is too small for this order to close."""
     has_alerted_inactive: bool = False
     """Whether the operator has been told that the venue lists this order as inactive."""
+    has_alerted_unprotected: bool = False
+    """Whether the operator has been told that the holding which this stop protects has none at the venue."""
     has_alerted_past_cutoff: bool = False
     """Whether the operator has been told that it is too late to take this order out of its auction."""
     skips_auction: bool = False
@@ -202,6 +206,8 @@ class TrackedPlacement(Struct, eq=False):
     looked_up_at: int = 0
     lookup_answer_number: int = 0
     """The latest lookup was sent at that time, and had this `ExecutorState.answer_number`."""
+    expires_at: int = NEVER
+    """The venue will end this stop by itself at this time."""
     pending_amendment: Amendment | None = None
     """The venue has been asked for this amendment, and no cancel has followed."""
     altered_report: OrderReport | None = None

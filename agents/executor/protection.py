@@ -6,8 +6,8 @@ out the calls to the venue.
 
 from decimal import Decimal
 
-from quorum.agents.executor import log
-from quorum.agents.executor.constants import CLOSE_BY_HAND, FAST_POLL_NS, MAX_FAILURES, POLL_NS
+from quorum.agents.executor import log, prices
+from quorum.agents.executor.constants import CLOSE_BY_HAND, FAST_POLL_NS, MAX_FAILURES, POLL_NS, WRITE_OFF_COMMAND
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.orders import RequestedOrder
 from quorum.agents.executor.protective_orders import (
@@ -120,7 +120,7 @@ def update_closing_orders(state: ExecutorState, instrument: TradedInstrument) ->
     for protective in protective_orders:
         _trigger_if_needed(state, instrument, protective)
     for order in unsent_limit_exits(instrument, state.now):
-        instrument.update_level_reached_at(order, order.request.limit_price or ZERO, state.now)
+        prices.watch_level(instrument, order, order.request.limit_price or ZERO, state.now)
     _resolve_small_lots(state, instrument, protective_orders)
 
     # The desk cancels the old stop once its replacement is accepted, so a replacement must rest at the venue first.
@@ -171,22 +171,23 @@ def _reject_failed_replacements(state: ExecutorState, instrument: TradedInstrume
 def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, protective: ProtectiveOrder) -> None:
     """Have a stop or a take-profit close at the market if the venue does not do that.
 
-    That is so if its price has passed and it has not filled, or if a stop cannot be placed at all.
+    That is so if its price has passed and it has not filled, or if the stop of an entry cannot be placed at all.
     """
     order = protective.order
     if order.is_triggered and order.role != "stop":  # only a stop's price is still watched after it has triggered
         return
 
-    # A stop that the venue keeps rejecting closes its position, which would otherwise stay unprotected. But while a
-    # reconciliation suspects that the account holds less than the book, the stop may only be too large, so it waits.
-    keeps_failing = order.role == "stop" and not order.is_triggered and order.failures >= MAX_FAILURES
-    must_trigger = keeps_failing and not _has_unconfirmed_position_mismatch(state, instrument.market.instrument)
-    if must_trigger:
-        _report_forced_close(state, instrument, protective)
+    # A stop that the venue keeps rejecting closes what the book has bought, which would otherwise stay unprotected.
+    # The owner's holding had no stop before either, so it stays, and the executor watches its price.
+    must_trigger = False
+    if _has_stop_failed(state, instrument, order):
+        if instrument.protects_holding(order):
+            _report_unprotected_holding(state, instrument, order)
+        else:
+            _report_forced_close(state, instrument, protective)
+            must_trigger = True
 
-    # Only a fresh quote shows that the price is past the trigger.
-    instrument.update_level_reached_at(order, protective.trigger_price, state.now)
-    is_past_trigger = order.level_reached_at != 0 and instrument.fresh_price(order.request.side, state.now) is not None
+    is_past_trigger = prices.watch_level(instrument, order, protective.trigger_price, state.now)
     if order.is_triggered:
         # A market order that did not arrive is delayed, so that a stop order can protect the position meanwhile. Past
         # the trigger no stop order can be placed, so the delay is cut short.
@@ -194,12 +195,24 @@ def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, prote
             order.retry_at = min(order.retry_at, state.now + FAST_POLL_NS)
         return
 
-    # Once the price has passed, an order that rests at the venue gets some time to fill there.
+    # Once the price has passed, an order that rests at the venue gets some time to fill there. Only a later price shows
+    # that the market has stayed beyond it.
     if is_past_trigger:
-        has_had_time = instrument.quoted_at - order.level_reached_at >= POLL_NS
+        has_had_time = instrument.priced_at - order.level_reached_at >= POLL_NS
         must_trigger |= not rests_in_full(instrument, protective) or has_had_time
     if must_trigger:
         instrument.mark_triggered(order)
+
+
+def _has_stop_failed(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> bool:
+    """Return whether the venue has rejected a stop too often, and waiting would not change that."""
+    if order.role != "stop" or order.is_triggered or order.failures < MAX_FAILURES:
+        return False
+
+    # A closed market may take the stop at its open. And while a reconciliation suspects that the account holds less
+    # than the book, the stop may only be too large.
+    may_be_too_large = _has_unconfirmed_position_mismatch(state, instrument.market.instrument)
+    return not instrument.awaits_open(state.now) and not may_be_too_large
 
 
 def _has_unconfirmed_position_mismatch(state: ExecutorState, instrument_id: str) -> bool:
@@ -208,6 +221,19 @@ def _has_unconfirmed_position_mismatch(state: ExecutorState, instrument_id: str)
         mismatch.kind == "position" and mismatch.instrument == instrument_id and rounds == 1
         for mismatch, rounds in state.rounds_by_mismatch.items()
     )
+
+
+def _report_unprotected_holding(state: ExecutorState, instrument: TradedInstrument, stop: RequestedOrder) -> None:
+    """Halt the book, once, because the venue takes no stop for a holding that the book has taken over."""
+    if stop.has_alerted_unprotected:
+        return
+    stop.has_alerted_unprotected = True
+    text = f"your holding stays, but the venue refuses its stop ({stop.last_venue_reason or 'unknown error'})"
+    advice = (
+        "The executor keeps trying, and sells only if it sees the price reach the stop. To take the holding back, run"
+        f" {WRITE_OFF_COMMAND}."
+    )
+    log.report_mismatch(state, VenueMismatch("stop", instrument.market.instrument, text, advice))
 
 
 def _report_forced_close(state: ExecutorState, instrument: TradedInstrument, stop: ProtectiveOrder) -> None:

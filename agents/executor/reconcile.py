@@ -150,6 +150,7 @@ def _reconcile_instrument(
     is_market_up = instrument.is_reachable and instrument.market.status == "trading"
     stuck = order_mismatches.stuck_orders(state, instrument)
     mismatches += [replace(mismatch, halts=is_market_up or mismatch.kind == "trades") for mismatch in stuck]
+    mismatches += order_mismatches.unwatched_stops(instrument, state.now)
     mismatches += order_mismatches.orders_not_in_log(instrument)
     mismatches += _reconcile_position(state, instrument, locked_quantity)
 

@@ -6,7 +6,7 @@ Fills are never taken from these reports, only from the venue's trades.
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.executor import log, retries
+from quorum.agents.executor import log, retries, stop_renewal
 from quorum.agents.executor.constants import MAX_LOST_CLOSES, MAX_RAPID_RETRIES, POLL_NS, RECONCILE_NS
 from quorum.agents.executor.instrument import TradedInstrument
 from quorum.agents.executor.messages import Amend, Cancel, Find
@@ -254,6 +254,7 @@ def _apply_report(
     is_young = state.now - placement.params.send_by < NS_PER_MIN
     if report.status == "open":
         _apply_open_report(state, placement, report)
+        stop_renewal.record_expiry(state, instrument, placement, report)
         if not is_young:
             placement.order.failures = 0
         return

@@ -11,7 +11,7 @@ from quorum.agents.executor.messages import Place
 from quorum.agents.executor.orders import RequestedOrder, TrackedPlacement
 from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
 from quorum.schemas.venue import OrderReport, Refusal
 
@@ -19,6 +19,10 @@ MAX_TRIES_WITHOUT_STOP = 20
 """After this many tries, a closing order lets the stop return after all, unless reads meet a rate limit too."""
 MAX_TRIES_IF_READS_THROTTLED = MAX_RAPID_RETRIES
 """If they do, it gets as many tries as the venue is likely to tolerate."""
+CLOSED_RETRY_NS = 5 * NS_PER_MIN
+"""A stop that a closed market refuses is tried again at this interval, and at the open."""
+REFUSALS_BEFORE_ALERT = 2
+"""A broker that is still ending the day's orders may refuse or end a new one once."""
 
 
 def record_rejection(
@@ -31,6 +35,9 @@ def record_rejection(
     # A busy venue or a late request is no fault of the order, and an order that has ended needs no retry. These count
     # as undelivered, not as failures. A suspended market may also answer "busy", but needs the longer wait given below.
     is_busy = rejection.kind == "busy" and instrument.market.status != "suspended"
+    if _must_wait_for_open(state, instrument, placement, may_pass=is_busy or rejection.kind == "late"):
+        _retry_by_open(state, instrument, placement)
+        return
     if is_busy or rejection.kind == "late" or order.is_ended:
         order.undelivered_tries += 1
         if is_busy:
@@ -53,6 +60,38 @@ def record_rejection(
         _retry_rejected_close(state, instrument, placement, rejection)
 
 
+def _must_wait_for_open(
+    state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, *, may_pass: bool = False
+) -> bool:
+    """Return whether a placement that has failed is a stop in a closed market, and so is no reason to close.
+
+    The venue may take no orders then, or judge the stop by a price from outside the session. A failure that `may_pass`
+    in a moment gets a few quick tries first.
+    """
+    order = placement.order
+    if placement.params.order_type != "stop" or order.is_ended or not instrument.awaits_open(state.now):
+        return False
+
+    # The desk waits for the answer to a moved stop, and the old one returns only once that is rejected.
+    is_moved_stop = bool(order.request.replaces) and not order.is_accepted
+    has_quick_tries_left = may_pass and order.undelivered_tries < MAX_FAILURES
+    return not is_moved_stop and not has_quick_tries_left
+
+
+def _retry_by_open(state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement) -> None:
+    """Delay a stop that a closed market has refused, until the open at the latest. Alert if that happens twice."""
+    stop = placement.order
+    opens_at = instrument.calendar.opens_at(state.now) if instrument.calendar else state.now
+    _delay_retry(placement, min(state.now + CLOSED_RETRY_NS, opens_at))
+    instrument.mark_position_stale()
+
+    stop.refusals_while_closed += 1
+    if stop.refusals_while_closed == REFUSALS_BEFORE_ALERT:
+        text = f"the venue takes no stop while the market is closed ({stop.last_venue_reason})"
+        advice = "The executor tries again until the open. Keep the book running: the position has no stop."
+        log.report_mismatch(state, VenueMismatch("stop", instrument.market.instrument, text, advice, halts=False))
+
+
 def _retry_rejected_close(
     state: ExecutorState, instrument: TradedInstrument, placement: TrackedPlacement, rejection: Refusal
 ) -> None:
@@ -65,7 +104,8 @@ def _retry_rejected_close(
     has_lost_stop = any(other.is_possibly_lost_stop for other in instrument.working_placements.values())
     may_be_reserved = rejection.kind == "funds" and (are_coins_newly_locked or has_lost_stop)
 
-    is_newly_past_trigger = rejection.kind == "would_trigger" and not order.is_triggered
+    is_past_trigger = rejection.kind == "would_trigger" and not instrument.awaits_open(state.now)
+    is_newly_past_trigger = is_past_trigger and not order.is_triggered
     can_send_market_order = state.log_outage_since == 0  # while the log is down, only stop orders are placed
 
     if instrument.market.status == "suspended" or instrument.blocking_owner_order:
@@ -148,8 +188,10 @@ def schedule_retry_after_end(
         instrument.mark_position_stale()
         instrument.schedule_split_check()
 
-        # Someone else must have canceled such a stop. While the log is down, the executor then leaves the stops alone.
-        instrument.has_someone_else_acted |= order.role == "stop" and report.status == "canceled"
+        # Unless its time was up, someone else has canceled such a stop. While the log is down, the executor then leaves
+        # the stops alone.
+        was_canceled_early = report.status == "canceled" and state.now < placement.expires_at
+        instrument.has_someone_else_acted |= order.role == "stop" and was_canceled_early
 
         # It is no failure if an immediate-or-cancel order has found no taker at its limit.
         has_missed_its_price = order.is_limit_exit and placement.is_immediate
@@ -160,6 +202,8 @@ def schedule_retry_after_end(
 
         if has_missed_its_price or may_be_flat:
             _delay_retry(placement, state.now + FAST_POLL_NS)
+        elif is_young and _must_wait_for_open(state, instrument, placement):
+            _retry_by_open(state, instrument, placement)
         elif is_young and not may_be_replaced:
             count_failure(state, placement)
     elif placement.status == "canceling" and placement.is_immediate_close and order.is_limit_exit:
@@ -194,7 +238,14 @@ def count_failure(state: ExecutorState, placement: TrackedPlacement) -> None:
 
     # For the same reason a stop is the only protection during such an outage, so its first retries come fast.
     wait_s = 1 if is_log_down and order.failures < MAX_RAPID_RETRIES else max(order.failures, 1)
-    _delay_retry(placement, state.now + min(wait_s * NS_PER_S, POLL_NS))
+    wait_ns = min(wait_s * NS_PER_S, POLL_NS)
+
+    # The stop of the owner's holding is never given up, and venues ban clients that do not relent.
+    instrument = state.instruments[placement.params.instrument]
+    is_refused_for_good = order.role == "stop" and not order.is_triggered and order.failures > MAX_FAILURES
+    if is_refused_for_good and instrument.protects_holding(order) and not is_log_down:
+        wait_ns = RECONCILE_NS
+    _delay_retry(placement, state.now + wait_ns)
 
 
 def _delay_retry(placement: TrackedPlacement, until: int) -> None:

@@ -329,7 +329,7 @@ def _log_fill(
     )
     _book_coin_fee(state, instrument, trade)
 
-    instrument.quoted_at = 0  # a price from before this trade must trigger nothing
+    instrument.quote_read_at = 0  # a price from before this trade must trigger nothing
     if placement:
         placement.order.failures = 0
 

@@ -18,7 +18,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.executor import entries, log, protection, reports, stop_slices, trades
+from quorum.agents.executor import entries, log, protection, reports, stop_renewal, stop_slices, trades
 from quorum.agents.executor.calls import PlannedOrder, Priority, VenueCall
 from quorum.agents.executor.constants import POLL_NS, READ_OVERLAP_NS, SEND_WITHIN_NS
 from quorum.agents.executor.instrument import TradedInstrument
@@ -41,7 +41,9 @@ def must_work_without_log(state: ExecutorState) -> bool:
     """Return whether the executor must keep working during an outage of the log, because a position may need a stop."""
     # Where no stop can be placed without the log, the work is to cancel the entries that would need one.
     return any(
-        _may_need_stop(instrument) if _may_place_stops(instrument) else entries.entries_needing_stop(instrument)
+        _may_need_stop(instrument, state.now)
+        if _may_place_stops(instrument)
+        else entries.entries_needing_stop(instrument)
         for instrument in state.instruments.values()
     )
 
@@ -57,11 +59,11 @@ def _may_place_stops(instrument: TradedInstrument) -> bool:
     return instrument.market.has_fence and instrument.market.status == "trading"
 
 
-def _may_need_stop(instrument: TradedInstrument) -> bool:
-    """Return whether a stop is missing, or may soon be: an entry is open, or an order is in flight or in doubt."""
+def _may_need_stop(instrument: TradedInstrument, now: int) -> bool:
+    """Return whether a stop is missing, or may soon be: it expires, an entry is open, or an order is in doubt."""
     placements = instrument.working_placements.values()
     may_change = any(placement.order.role == "entry" or not placement.is_open_and_booked for placement in placements)
-    return may_change or lacks_stop(instrument)
+    return may_change or lacks_stop(instrument) or stop_renewal.has_expiring_stop(instrument, now)
 
 
 def prepare_for_outage(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Command]) -> ExecutorState:

@@ -1,6 +1,6 @@
 """Alpaca's US stocks, in whole shares. ccxt itself lists only its coins, and sends no stop without a limit."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
@@ -12,14 +12,23 @@ from msgspec.structs import replace
 from quorum.connectors.venues.ccxt_client import exact
 from quorum.connectors.venues.ccxt_table import ExchangeRequest, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import Access, Holdings, Market, OrderReport, Placement
+from quorum.schemas.venue import Access, Holdings, Market, OrderReport, Placement, Quote, Refusal
 
 _ORDER: Row = {"symbol": "$symbol", "client_order_id": "$id", "side": "$side", "qty": "$quantity", "type": "$type"}
 _ORDER |= {"limit_price": "$limit", "stop_price": "$trigger", "time_in_force": "$time_in_force"}
 _ORDER |= {"position_intent": "$intent"}
 MAX_REPLACEMENTS = 4
 """Most replacements of one order that are followed. Each costs a request."""
+RECENT_TRADE_NS = 5 * NS_PER_S
+"""If the last trade is older, the last quote is read too."""
+MAX_SPREAD = Decimal("0.01")
+"""A quote that is wider than this fraction of its bid says too little about the price."""
+ONLY_DAY_ORDERS = "only day orders are allowed"
+"""Alpaca's refusal of a `gtc` order in a stock that is hard to borrow. The asset's own flag does not always tell."""
+DAY_ORDERS_NS = 60 * NS_PER_MIN
+"""After that refusal, the stock gets day orders for this long. Then `gtc` is tried again."""
 _FILLS = {"activity_type": "FILL", "after": "$after", "direction": "asc", "page_size": 100}
 
 
@@ -44,8 +53,9 @@ class AlpacaVenue(TableVenue):
         "trades": ExchangeRequest(
             "traderPrivateGetV2AccountActivitiesActivityType", _FILLS, "", ("page_token", "id", 100)
         ),
-        # The free feed has only IEX's quotes, which can be wide enough to trigger a stop.
+        # The free feed has only IEX's trades, which can be hours apart, and its quotes, which can be wide.
         "quote": ExchangeRequest("marketPrivateGetV2StocksSymbolTradesLatest", {"symbol": "$symbol"}),
+        "bid and ask": ExchangeRequest("marketPrivateGetV2StocksQuotesLatest", {"symbols": "$symbol"}),
         "balances": ExchangeRequest("traderPrivateGetV2Account", {}),
         "positions": ExchangeRequest("traderPrivateGetV2Positions", {}),
         "asset": ExchangeRequest("traderPrivateGetV2AssetsSymbolOrAssetId", {"symbol_or_asset_id": "$symbol"}),
@@ -54,10 +64,10 @@ class AlpacaVenue(TableVenue):
         "any": {"symbol": "symbol"},
         "placed": {"number": "id"},
         "order": {"id": "client_order_id", "number": "id", "side": "side", "status": "status"}
-        | {"quantity": "qty|", "filled": "filled_qty", "trigger": "stop_price|"},
+        | {"quantity": "qty|", "filled": "filled_qty", "trigger": "stop_price|", "expiry": "expires_at|"},
         "trade": {"id": "id", "number": "order_id", "side": "side", "quantity": "qty", "price": "price"}
         | {"type": "type", "at": "transaction_time"},
-        "quote": {"bid": "trade.p", "ask": "trade.p"},
+        "quote": {"bid": "trade.p", "ask": "trade.p", "at": "trade.t"},
         "balance": {"currency": "currency", "total": "cash"},
         "position": {"quantity": "qty", "side": "side"},
     }
@@ -67,7 +77,7 @@ class AlpacaVenue(TableVenue):
         "sell": ["sell", "sell_short", "short"],
         "open": [
             *("new", "accepted", "pending_new", "accepted_for_bidding", "held", "partially_filled", "stopped"),
-            *("done_for_day", "calculated", "pending_cancel", "pending_replace"),
+            *("done_for_day", "calculated", "pending_cancel", "pending_replace", "pending_review"),
         ],  # not `suspended`: a person must look at such a stop
         "filled": ["filled"],
         "canceled": ["canceled"],
@@ -90,6 +100,16 @@ class AlpacaVenue(TableVenue):
     )
     _buying_power: Decimal | None = None
 
+    def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        """Place an order. One that may only be a day order is refused as `busy`, and is one when it is sent again."""
+        answer = super().place(placements)
+        instrument = placements[0].instrument
+        is_news = not self._takes_only_day_orders(instrument)
+        if isinstance(answer, Refusal) and ONLY_DAY_ORDERS in answer.reason and is_news:
+            self._day_orders_until[instrument] = self._clock() + DAY_ORDERS_NS
+            return replace(answer, kind="busy")
+        return answer
+
     def holdings(self) -> Holdings:
         return replace(super().holdings(), buying_power=self._buying_power)
 
@@ -101,6 +121,7 @@ class AlpacaVenue(TableVenue):
         return {self._field(account, "balance", "currency"): self._number(account, "balance", "total")}, {}
 
     def _configure(self) -> None:
+        self._day_orders_until: dict[str, int] = {}
         request = self.exchange.request
         self.exchange.byClientOrderId = partial(request, "v2/orders:by_client_order_id", ["trader", "private"], "GET")
         if any("/" in each.id for each in self.instruments):
@@ -111,12 +132,34 @@ class AlpacaVenue(TableVenue):
         is_blocked = any(account[flag] for flag in ("account_blocked", "trading_blocked", "trade_suspended_by_user"))
         return Access(can_trade=not is_blocked, can_withdraw=None, clock_skew_ms=self._skew_ms)
 
+    def _quote(self, instrument: str) -> Quote:
+        """Return the last trade, or the last quote if that is newer and narrow, and the trade is not recent."""
+        trade = replace(super()._quote(instrument), is_indicative=True)
+        traded_at = trade.at or 0
+        if self._clock() - traded_at <= RECENT_TRADE_NS:
+            return trade
+
+        (answer,) = self._rows("bid and ask", instrument)
+        row = answer["quotes"].get(self._symbol(instrument))
+        if row is None:
+            return trade
+        bid = exact(row["bp"])
+        ask = exact(row["ap"])
+        quoted_at = self._local_time(self.exchange.parse8601(row["t"])) or 0
+        is_narrow = 0 < bid <= ask <= bid * (1 + MAX_SPREAD)
+        return replace(trade, bid=bid, ask=ask, at=quoted_at) if is_narrow and quoted_at > traded_at else trade
+
+    def _takes_only_day_orders(self, instrument: str) -> bool:
+        return self._clock() < self._day_orders_until.get(instrument, 0)
+
     def _values(self, instrument: str, order: Placement | None) -> Row:
         intent = f"{order.side}_to_close" if order and order.reduce_only else None
         values = super()._values(instrument, order) | {"intent": intent}
-        # A stock that is hard to borrow takes no `gtc`, even to close. An attached stop must outlast the day.
-        if order and order.order_type == "market" and not (order.stop_id or order.is_for_auction):
-            values["time_in_force"] = "day"
+        if order and order.time_in_force == "gtc":
+            # A market order needs `gtc` only for the sake of an attached stop, which shares it.
+            ends_today = order.order_type == "market" and not order.stop_id
+            if ends_today or self._takes_only_day_orders(instrument):
+                values["time_in_force"] = "day"
         return values
 
     def _find(self, placement: Placement) -> OrderReport | None:
@@ -168,6 +211,7 @@ class AlpacaVenue(TableVenue):
             lot_size=Decimal(1),
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
+            has_only_day_orders=listing.get("easy_to_borrow") is False,
             has_ioc=False,  # it is enabled only on request
             has_auctions=True,
             has_unique_ids=True,

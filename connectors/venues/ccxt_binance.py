@@ -52,7 +52,8 @@ class _Binance(CcxtVenue):
             self.exchange.publicGetTickerBookTicker if listing["spot"] else self.exchange.fapiPublicGetTickerBookTicker
         )
         row = ask({"symbol": listing["id"]})
-        return Quote(instrument=instrument, bid=exact(row["bidPrice"]), ask=exact(row["askPrice"]))
+        at = self._local_time(row.get("time"))  # only futures have one
+        return Quote(instrument=instrument, bid=exact(row["bidPrice"]), ask=exact(row["askPrice"]), at=at)
 
     def _deadline(self, send_by: int) -> Row:
         """Return the parameters that make Binance itself refuse the order after `send_by`."""

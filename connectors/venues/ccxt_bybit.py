@@ -50,7 +50,7 @@ class BybitVenue(TableVenue):
         "open": ExchangeRequest("privateGetV5OrderRealtime", _MARKET | {"limit": 50}, _LIST, _PAGE),
         "trades": ExchangeRequest("privateGetV5ExecutionList", _HISTORY, _LIST, _PAGE),
         "funding": ExchangeRequest("privateGetV5ExecutionList", _HISTORY | {"execType": "Funding"}, _LIST, _PAGE),
-        "quote": ExchangeRequest("publicGetV5MarketTickers", _MARKET, _LIST),
+        "quote": ExchangeRequest("publicGetV5MarketTickers", _MARKET),
         "balances": ExchangeRequest("privateGetV5AccountWalletBalance", {"accountType": "UNIFIED"}, f"{_LIST}.0.coin"),
         "positions": ExchangeRequest("privateGetV5PositionList", _MARKET, _LIST),
         "leverage": ExchangeRequest(
@@ -65,7 +65,7 @@ class BybitVenue(TableVenue):
         "trade": {"id": "execId", "number": "orderId", "side": "side", "quantity": "execQty", "price": "execPrice"}
         | {"fee": "execFee", "currency": "feeCurrency|", "liquidity": "isMaker", "type": "execType", "at": "execTime"},
         "funding": {"id": "execId", "paid": "execFee", "at": "execTime"},
-        "quote": {"bid": "bid1Price", "ask": "ask1Price"},
+        "quote": {"bid": "result.list.0.bid1Price", "ask": "result.list.0.ask1Price", "at": "time|"},
         "balance": {"currency": "coin", "total": "walletBalance -spotBorrow|", "locked": "locked|"},
         "position": {"quantity": "size", "side": "side", "liquidation": "liqPrice|"},
     }
@@ -139,7 +139,7 @@ class BybitVenue(TableVenue):
         if self._is_spot and (trigger := order.trigger_price):
             last = None
             with suppress(ccxt.BaseError, LookupError, ArithmeticError):  # an unchecked stop is better than none
-                last = exact(self._rows("quote", order.instrument)[0]["lastPrice"])
+                last = exact(self._rows("quote", order.instrument)[0]["result"]["list"][0]["lastPrice"])
             if last and (last <= trigger if order.side == "sell" else last >= trigger):
                 raise ccxt.OrderImmediatelyFillable(f"the last price, {last}, has reached the stop at {trigger}")
 

@@ -86,7 +86,7 @@ class HyperliquidVenue(TableVenue):
         "trade": {"id": "tid", "number": "oid", "side": "side", "quantity": "sz", "price": "px"}
         | {"fee": "fee", "currency": "feeToken|", "liquidity": "crossed", "at": "time"},
         "funding": {"id": "time", "paid": "-delta.usdc", "at": "time"},
-        "quote": {"bid": "levels.0.0.px", "ask": "levels.1.0.px"},
+        "quote": {"bid": "levels.0.0.px", "ask": "levels.1.0.px", "at": "time|"},
         "balance": {"currency": "coin", "total": "total", "locked": "hold"},
         "position": {"quantity": "position.szi", "liquidation": "position.liquidationPx|"},
     }

@@ -73,7 +73,7 @@ class OkxVenue(TableVenue):
         "trade": {"id": "billId", "number": "ordId|billId", "side": "side", "quantity": "fillSz", "price": "fillPx"}
         | {"fee": "-fee|", "currency": "feeCcy", "liquidity": "execType|", "at": "ts"},
         "funding": {"id": "billId", "paid": "-balChg -posBalChg", "at": "ts"},  # an isolated position pays itself
-        "quote": {"bid": "bidPx", "ask": "askPx"},
+        "quote": {"bid": "bidPx", "ask": "askPx", "at": "ts|"},
         "balance": {"currency": "ccy", "total": "cashBal isoEq| -isoUpl|", "locked": "ordFrozen|"},
         "position": {"quantity": "pos", "side": "posSide", "liquidation": "liqPx|"},
     }

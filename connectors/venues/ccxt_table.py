@@ -122,7 +122,10 @@ class TableVenue(CcxtVenue):
     def _quote(self, instrument: str) -> Quote:
         (row,) = self._rows("quote", instrument)
         return Quote(
-            instrument=instrument, bid=self._number(row, "quote", "bid"), ask=self._number(row, "quote", "ask")
+            instrument=instrument,
+            bid=self._number(row, "quote", "bid"),
+            ask=self._number(row, "quote", "ask"),
+            at=self._local_time(self._time_ms(row, "quote")),
         )
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
@@ -179,6 +182,7 @@ class TableVenue(CcxtVenue):
             status="expired" if status == "filled" and filled < quantity else status,
             reason="" if status in ("open", "filled") else self._field(row, "order", "reason"),
             trigger_price=self._number(row, "order", "trigger") or None,
+            expires_at=self._time_ms(row, "order", "expiry") * NS_PER_MS or None,
         )
 
     def _fill(self, instrument: str, row: Row) -> TradeReport | None:
@@ -221,8 +225,9 @@ class TableVenue(CcxtVenue):
                 return choice
         raise KeyError(word)
 
-    def _time_ms(self, row: Row, kind: str) -> int:
-        at = str(self._field(row, kind, "at"))
+    def _time_ms(self, row: Row, kind: str, name: str = "at") -> int:
+        """Return a row's time by the exchange's clock; 0 if it is optional and missing."""
+        at = str(self._field(row, kind, name) or 0)
         return int(at if at.isdecimal() else self.exchange.parse8601(at))
 
     def _currency(self, name: str) -> str:

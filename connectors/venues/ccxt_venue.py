@@ -50,6 +50,8 @@ SLACK_MS = 10 * MINUTE_MS
 """Allowance for clock skew and for the time between sending an order and its `send_by`."""
 HISTORY_MS = 89 * DAY_MS
 """Exchanges refuse queries that reach back more than about three months."""
+EARLIEST_MS = 10**12
+"""A time in 2001. ccxt passes on some exchanges' seconds as if they were ms."""
 COLLAR = Decimal("1.005")
 """Limit, relative to the ask, of an IOC order that stands in for a market buy."""
 _STATUSES: dict[str, Any] = {"closed": "filled"} | {each: each for each in ("open", "canceled", "expired", "rejected")}
@@ -303,6 +305,11 @@ class CcxtVenue(Venue):
         """Return the time by the exchange's clock."""
         return self._clock() // NS_PER_MS + (self._skew_ms or 0)
 
+    def _local_time(self, exchange_ms: int | str | None) -> int | None:
+        """Convert a time by the exchange's clock to ns by the local one. Return None if it is missing, or not in ms."""
+        at_ms = int(exchange_ms or 0)
+        return (at_ms - (self._skew_ms or 0)) * NS_PER_MS if at_ms >= EARLIEST_MS else None
+
     def _failure(self, error: Exception) -> VenueError:
         if isinstance(error, (ccxt.InvalidNonce, ccxt.AuthenticationError)):
             self._skew_ms = None
@@ -380,7 +387,12 @@ class CcxtVenue(Venue):
     def _quote(self, instrument: str) -> Quote:
         book = self.exchange.fetch_order_book(self._symbol(instrument))
         bids, asks = ([exact(level[0]) for level in book[side]] for side in ("bids", "asks"))
-        return Quote(instrument=instrument, bid=max(bids, default=Decimal(0)), ask=min(asks, default=Decimal(0)))
+        return Quote(
+            instrument=instrument,
+            bid=max(bids, default=Decimal(0)),
+            ask=min(asks, default=Decimal(0)),
+            at=self._local_time(book["timestamp"]),
+        )
 
     def _params(self, placement: Placement) -> Row:
         params: Row = {"clientOrderId": placement.id}

@@ -140,7 +140,7 @@ class IbVenue(Venue):
         ]
 
     def quote(self, instrument: str) -> Quote:
-        """Return the best bid and ask. Delayed prices do not count."""
+        """Return the best bid and ask, for which IB gives no time. Delayed prices do not count."""
         contract = priced_contract(self._details[instrument])
         client = self._begin()
         request = client.getReqId()

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from quorum.connectors.proxy import proxy_for
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
-from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import OutageError, VenueError
@@ -153,6 +153,7 @@ class MetaTraderVenue(Venue):
                     multiplier=info["trade_contract_size"],
                     max_quantity=info["volume_max"],
                     status="suspended" if info["trade_mode"] == DISABLED else "trading",
+                    has_only_day_orders=not _allows_gtc(info),
                     has_unique_ids=self._has_guards,
                     has_fence=self._has_guards,
                     in_flight_s=IN_FLIGHT_S,
@@ -170,7 +171,8 @@ class MetaTraderVenue(Venue):
                 f"the last price of {instrument} is {age_s // 60} minutes off the clock: "
                 "the market is closed, or the bridge's --zone is wrong"
             )
-        return Quote(instrument=instrument, bid=tick["bid"], ask=tick["ask"])
+        at = self._utc(tick["time_msc"]) - self._skew_ms * NS_PER_MS
+        return Quote(instrument=instrument, bid=tick["bid"], ask=tick["ask"], at=at)
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         """Send one order."""
@@ -294,10 +296,12 @@ class MetaTraderVenue(Venue):
             "magic": _magic(placement.id),
             "comment": base64.b64encode(bytes.fromhex(placement.id)).decode().rstrip("="),
         }
-        if room > 0 if is_stop else room < 0:
+        # An old tick cannot show that the market has passed a stop, so the broker is left to judge that.
+        is_tick_old = self._clock() - (quote.at or 0) > NS_PER_MIN
+        if (room > 0 or is_tick_old) if is_stop else room < 0:
             if placement.time_in_force == "ioc":
                 return Refusal(kind="invalid", reason=f"the market, at {touch}, is beyond the limit of {price}")
-            if not info.get("expiration_mode", ALLOWS_GTC) & ALLOWS_GTC:
+            if not _allows_gtc(info):
                 request["type_time"] = UNTIL_DAY_ENDS
             kind = (STOP if is_stop else LIMIT) + sells
             return request | {"action": PENDING, "type": kind, "price": float(price), "type_filling": RETURN}
@@ -386,6 +390,10 @@ class MetaTraderVenue(Venue):
             found = {name: found[name] for name in found if name not in ("login", "name")}
         self.last_answer = [found, *self.last_answer[:1]]
         return response.status, answer
+
+
+def _allows_gtc(symbol_info: dict[str, Any]) -> bool:
+    return bool(symbol_info.get("expiration_mode", ALLOWS_GTC) & ALLOWS_GTC)
 
 
 def _symbol(instrument: str) -> str:

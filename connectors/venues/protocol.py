@@ -62,7 +62,7 @@ class Venue(Protocol):
         return
 
     def quote(self, instrument: str) -> Quote:
-        """Return the best bid and ask."""
+        """Return the latest price, however old, with its time if the venue gives one."""
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         """Send one order or, if the market `has_oco`, a stop and a take-profit that cancel each other.

@@ -35,6 +35,7 @@ class AcceptedOrder:
     sibling: AcceptedOrder | None = field(default=None, repr=False)
     """The other half of an OCO pair."""
     is_for_the_day: bool = False
+    expires_at: int | None = None
     replaces: int | None = None
     replaced_by: int | None = None
     """Numbers of the orders before and after a split."""

@@ -43,6 +43,7 @@ class Alpaca(ExchangeApi):
         wash=_error(40310000, "potential wash trade detected. use complex orders"),
         tick=_error(42210000, "sub-penny increment does not fulfill minimum pricing criteria"),
         fraction=_error(42210000, "fractional orders must be DAY orders"),
+        hard_to_borrow=_error(42210000, "only day orders are allowed for hard-to-borrow asset"),
         short=_error(42210000, "asset cannot be sold short"),
         # Our words. Users report that Alpaca may also accept such an order and never fill it.
         time_in_force=_error(42210000, "time_in_force is not enabled for this account"),
@@ -100,7 +101,9 @@ class Alpaca(ExchangeApi):
         if market is None:
             raise _error(40410000, f"asset not found for {p['*']}")
         row: Row = {"id": _asset_id(market.base), "class": "us_equity", "exchange": "ARCA", "symbol": market.base}
-        row |= dict.fromkeys(("shortable", "easy_to_borrow"), market.instrument not in self.engine.unshortable)
+        is_shortable = market.instrument not in self.engine.unshortable
+        is_easy_to_borrow = is_shortable and market.instrument not in self.engine.hard_to_borrow
+        row |= dict(shortable=is_shortable, easy_to_borrow=is_easy_to_borrow)
         row |= dict(status="active", tradable=market.status == "trading")
         return row | dict(marginable=True, fractionable=market.lot_size < 1)
 
@@ -109,6 +112,8 @@ class Alpaca(ExchangeApi):
             raise _error(40410000, f"no trade found for {self.symbol(instrument)}")
         last = self.engine.tape[instrument][-1]
         trade = dict(t=_iso(last.at), p=float(last.price), s=int(last.quantity), i=last.number, x="V")
+        if stale := self.engine.stale_quotes.get(instrument):
+            trade |= dict(t=_iso(stale.at or 0), p=float(stale.bid))
         return dict(symbol=self.symbol(instrument), trade=trade)
 
     def quotes(self, p: Row) -> Row:
@@ -117,8 +122,8 @@ class Alpaca(ExchangeApi):
     def _quote(self, instrument: str) -> Row:
         """Return the last quote. It is current while the stock trades, and otherwise as old as its price."""
         last = self.engine.tape[instrument][-1]
-        quote = self.engine.quotes[instrument]
-        at, bid = (self.engine.now(), quote.bid) if self.engine.is_trading(instrument) else (last.at, last.price)
+        quote = self.engine.published_quote(instrument)
+        at, bid = (quote.at or 0, quote.bid) if self.engine.is_trading(instrument) else (last.at, last.price)
         prices: Row = dict(t=_iso(at), bp=float(bid), ap=float(bid + quote.ask - quote.bid))
         return prices | dict.fromkeys(("bs", "as"), int(SIZE))
 
@@ -251,6 +256,7 @@ class Alpaca(ExchangeApi):
         row |= dict(type=p.order_type, limit_price=p.limit_price, stop_price=p.trigger_price, time_in_force=life)
         row |= dict(order_class="oto" if p.stop_id or p.parent else "simple", extended_hours=False)
         row |= dict(qty=p.quantity, filled_qty=order.filled, filled_avg_price=order.average_price or None)
+        row |= dict(expires_at=order.expires_at and _iso(order.expires_at))
         row |= dict(replaces=order.replaces and UUID(int=order.replaces))
         row |= dict(replaced_by=order.replaced_by and UUID(int=order.replaced_by))
         return row | dict(status="replaced" if order.replaced_by else order.status.replace("open", waiting))

@@ -5,8 +5,9 @@ a stock's first price in it. That price is the opening auction's, and the last o
 
 The broker queues orders outside sessions, and reserves buying power and shares. It refuses wash trades, reversals in
 one order, fractions of a cent, and `ioc`, `fok`, `opg` and `cls` orders. Fractional shares need day orders and cannot
-be sold short. A split adjusts buy limits and sell stops, a reverse split cancels open orders, and dividends arrive on
-their pay date. It has no extended hours, margin calls, fees or day-trade count, and lowers no order for a dividend.
+be sold short. Stocks that are hard to borrow need day orders too, and other orders are canceled after 90 days. A split
+adjusts buy limits and sell stops, a reverse split cancels open orders, and dividends arrive on their pay date. It has
+no extended hours, margin calls, fees or day-trade count, and lowers no order for a dividend.
 """
 
 import time
@@ -22,7 +23,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.venue import Market, Placement
 from quorum.testkit.venue.account import ZERO, AcceptedOrder
 from quorum.testkit.venue.engine import MatchingEngine, RejectedError
@@ -31,6 +32,8 @@ NEW_YORK = ZoneInfo("America/New_York")
 CENT = Decimal("0.01")
 SHORT_MARKUP = Decimal("1.03")
 """A short sale needs buying power at this multiple of the ask."""
+GTC_NS = 90 * NS_PER_DAY
+"""A good-till-canceled order is canceled after this time."""
 ACTIONS_HOUR = 4
 """Hour in New York at which the day's splits and dividends are booked."""
 
@@ -135,6 +138,8 @@ class Broker(MatchingEngine):
         self.is_elite = False
         """Whether the account may send more than day and good-till-canceled orders."""
         self.unshortable: set[str] = set()
+        self.hard_to_borrow: set[str] = set()
+        """These stocks take no good-till-canceled orders."""
         self.actions: list[StockSplit | BrokerDividend] = []
         """Those that have been announced, past and future."""
         self.bookings: list[Booking] = []
@@ -208,13 +213,30 @@ class Broker(MatchingEngine):
                     raise RejectedError("time_in_force")  # noqa: TRY301 - counted like the engine's
                 if placement.quantity % 1 and (placement.stop_id or not for_the_day):
                     raise RejectedError("fraction")  # noqa: TRY301
+                if placement.time_in_force == "gtc" and not for_the_day and placement.instrument in self.hard_to_borrow:
+                    raise RejectedError("hard_to_borrow")  # noqa: TRY301
             orders = super().submit(placements, may_trigger=may_trigger)
         except RejectedError as error:
             self.refusals[error.why] += 1
             raise
         for order in orders:
-            order.is_for_the_day = for_the_day
+            self._set_expiry(order, for_the_day=for_the_day)
         return orders
+
+    def _accept(self, placement: Placement) -> AcceptedOrder:
+        """Accept an order. An attached stop lasts as long as its entry would have."""
+        order = super()._accept(placement)
+        if entry := self._by_id.get(placement.parent):
+            self._set_expiry(order, for_the_day=entry.is_for_the_day)
+        return order
+
+    def _set_expiry(self, order: AcceptedOrder, *, for_the_day: bool) -> None:
+        order.is_for_the_day = for_the_day
+        if for_the_day:
+            order.expires_at = next((session.closes for session in self.upcoming()), None)
+        elif order.status == "open":
+            order.expires_at = self.now() + GTC_NS
+            self.later(GTC_NS, partial(self.end, order, "canceled", "aged"))
 
     def split(self, instrument: str, ex_date: date, new: int, old: int = 1) -> None:
         """Schedule a split in which every `old` shares become `new` shares on `ex_date`.
@@ -280,6 +302,7 @@ class Broker(MatchingEngine):
         )
         self.end(order, "canceled", "split")
         successor = self._accept(new)
+        self._set_expiry(successor, for_the_day=False)
         order.replaced_by = successor.number
         successor.replaces = order.number
 

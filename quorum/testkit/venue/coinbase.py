@@ -152,9 +152,9 @@ class Coinbase(ExchangeApi):
 
     def _book(self, params: Row) -> object:
         product = params["product_id"]
-        quote = self.engine.quotes[self.market(product).instrument]
+        quote = self.engine.published_quote(self.market(product).instrument)
         sides = {"bids": [{"price": quote.bid, "size": "1"}], "asks": [{"price": quote.ask, "size": "1"}]}
-        return {"pricebook": {"product_id": product, "time": _iso(self.engine.now()), **sides}}
+        return {"pricebook": {"product_id": product, "time": _iso(quote.at or 0), **sides}}
 
     def _ticker(self, name: str, params: Row) -> object:
         start_s = float(params.get("start", 0))

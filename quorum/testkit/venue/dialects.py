@@ -53,7 +53,11 @@ class OneMarket(ExchangeApi):
 
     @property
     def quote(self) -> Quote:
-        return self.engine.quotes[self.m.instrument]
+        return self.engine.published_quote(self.m.instrument)
+
+    @property
+    def quote_ms(self) -> int:
+        return (self.quote.at or 0) // NS_PER_MS
 
     @property
     def position(self) -> VenuePosition:
@@ -184,7 +188,8 @@ class Bybit(OneMarket):
             rows = [row | {"symbol": f"{self.m.base}USDT"} for row in result[start : start + PAGE]]
             cursor = str(start + PAGE) if rows and "market" not in request.path else ""
             result = dict(list=rows, nextPageCursor=cursor, category=request.params.get("category"))
-        return HttpResponse(200, dict(retCode=0, retMsg="OK", result=result, time=self.ms))
+        at_ms = self.quote_ms if request.path.endswith("/tickers") else self.ms
+        return HttpResponse(200, dict(retCode=0, retMsg="OK", result=result, time=at_ms))
 
     def listing(self, p: Row) -> list[Row]:
         sizes = dict(basePrecision=self.m.lot_size, qtyStep=self.m.lot_size, minOrderAmt=5, minNotionalValue=5)
@@ -300,7 +305,10 @@ class Okx(OneMarket):
             "GET public/funding-rate-history": ("public", lambda _: self.rates("fundingTime", "realizedRate")),
             "GET public/time": ("public", lambda _: [dict(ts=self.ms)]),
             "GET public/instruments": ("public", self.listing),
-            "GET market/ticker": ("public", lambda _: [dict(bidPx=self.quote.bid, askPx=self.quote.ask)]),
+            "GET market/ticker": (
+                "public",
+                lambda _: [dict(bidPx=self.quote.bid, askPx=self.quote.ask, ts=self.quote_ms)],
+            ),
             "GET asset/currencies": ("account", lambda _: []),
             "GET account/config": ("account", lambda _: [config]),
             "GET account/balance": ("account", self.wallet),
@@ -443,7 +451,9 @@ class Hyperliquid(OneMarket):
             "spotMetaAndAssetCtxs": ("public", self.listing),
             "l2Book": (
                 "public",
-                lambda _: dict(levels=[[dict(px=px, sz=SIZE)] for px in (self.quote.bid, self.quote.ask)]),
+                lambda _: dict(
+                    levels=[[dict(px=px, sz=SIZE)] for px in (self.quote.bid, self.quote.ask)], time=self.quote_ms
+                ),
             ),
             "meta": ("public", lambda p: self.listing(p)[0]),
             "spotMeta": ("public", lambda p: self.listing(p)[0]),

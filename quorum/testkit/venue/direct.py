@@ -51,7 +51,8 @@ class DirectVenue(Venue):
         return self._ask("public", lambda: list(self.engine.markets.values()))
 
     def quote(self, instrument: str) -> Quote:
-        return self._ask("public", lambda: self.engine.quotes[instrument], instrument)
+        engine = self.engine
+        return self._ask("public", lambda: engine.stale_quotes.get(instrument) or engine.quotes[instrument], instrument)
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         if any(self.engine.clock() > placement.send_by for placement in placements):

@@ -36,6 +36,7 @@ Why = Literal[
     "fraction",
     "shares",
     "short",
+    "hard_to_borrow",
 ]
 TAPE_LENGTH = 100_000
 
@@ -73,6 +74,8 @@ class MatchingEngine:
         self.lock = RLock()
         self.account = VenueAccount()
         self.quotes: dict[str, Quote] = {}
+        self.stale_quotes: dict[str, Quote] = {}
+        """The market data of these instruments is stuck at this price and time, while orders trade at `quotes`."""
         self.tape: dict[str, deque[Print]] = {name: deque(maxlen=TAPE_LENGTH) for name in self.markets}
         self.orders: dict[int, AcceptedOrder] = {}
         """Every order ever accepted, also those that queries do not show."""
@@ -128,6 +131,10 @@ class MatchingEngine:
         limit = self.account.liquidation_price(market)
         if limit is not None and (bid - limit) * self.position(instrument) <= 0:
             self.liquidate(instrument)
+
+    def published_quote(self, instrument: str) -> Quote:
+        """Return the quote that the venue's market data shows, with its time by the venue's clock."""
+        return self.stale_quotes.get(instrument) or replace(self.quotes[instrument], at=self.now())
 
     def hold_auction(self, instrument: str, auction: Auction, price: Decimal, depth: Decimal | None = None) -> None:
         """Move the quote, fill up to `depth` of each of the auction's orders there, and cancel what is left of them."""

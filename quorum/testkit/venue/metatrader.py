@@ -119,8 +119,8 @@ class MetaTrader(ExchangeApi):
         }
 
     def symbol_info_tick(self, symbol: str) -> Row:
-        quote = self.engine.quotes[self._markets[symbol].instrument]
-        return {"bid": float(quote.bid), "ask": float(quote.ask), "time_msc": _server_ms(self.engine.now())}
+        quote = self.engine.published_quote(self._markets[symbol].instrument)
+        return {"bid": float(quote.bid), "ask": float(quote.ask), "time_msc": _server_ms(quote.at or 0)}
 
     def positions_get(self) -> list[Row]:
         held = {symbol: self.engine.position(market.instrument) for symbol, market in self._markets.items()}

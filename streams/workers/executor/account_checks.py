@@ -138,6 +138,9 @@ def _check_market(instrument: Instrument, market: Market) -> Iterator[AccountFin
         yield AccountFinding(
             instrument.id, "warning", "stops cannot rest at this venue; they work only while the executor runs"
         )
+    if market.has_only_day_orders:
+        text = "its stops may last only for the day, as when a stock is hard to borrow; only a running book renews them"
+        yield AccountFinding(instrument.id, "warning", text)
 
 
 def _check_costs(book: Book, market: Market) -> Iterator[AccountFinding]:

@@ -32,7 +32,9 @@ def test_reading_the_account_places_nothing(rig: Rig) -> None:
     assert market.taker_bps in (None, rig.market.taker_bps)
     quote = rig.engine.quotes[rig.instrument]
     is_last_trade = isinstance(rig.venue, AlpacaVenue)
-    assert rig.venue.quote(rig.instrument) == (replace(quote, ask=quote.bid) if is_last_trade else quote)
+    read = rig.venue.quote(rig.instrument)
+    assert (read.bid, read.ask) == (quote.bid, quote.bid if is_last_trade else quote.ask)
+    assert (read.at or rig.engine.clock(), read.is_indicative) == (rig.engine.clock(), is_last_trade)
     assert not rig.venue.access().can_withdraw
     assert rig.venue.holdings().positions == {rig.instrument: 0}
     assert (rig.venue.open_orders(rig.instrument), rig.venue.find(rig.order()), rig.engine.orders) == ([], None, {})

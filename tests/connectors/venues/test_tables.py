@@ -313,7 +313,7 @@ def test_the_trades_of_a_stop_that_okx_has_split_are_booked(state: str, parts: l
         assert sum(fill.quantity for fill in world.written(OrderFilled) if fill.side == "sell") == 2
 
 
-def test_a_stock_that_alpaca_trades_only_by_day_orders_can_be_closed() -> None:
+def test_a_stock_that_alpaca_trades_only_by_day_orders_gets_its_stop_and_can_be_closed() -> None:
     def submit(placements: Any, *, for_the_day: bool) -> Any:
         if not for_the_day:
             raise ResponseError(422, {"code": 42210000, "message": "only day orders are allowed"})
@@ -325,6 +325,9 @@ def test_a_stock_that_alpaca_trades_only_by_day_orders_can_be_closed() -> None:
         rig.dialect.engine.submit = submit
         buy(world)
         world.run(30, 2)
+        assert [each.placement.trigger_price for each in rig.engine.open_orders()] == [4900]
+        world.want("flat")
+        world.run(4)
         assert [each.side for each in rig.engine.fills] == ["buy", "sell"]
 
 

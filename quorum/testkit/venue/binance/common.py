@@ -305,9 +305,9 @@ class Binance(ExchangeApi):
         return row(self.market(params["symbol"])) if "symbol" in params else list(map(row, self.markets(params)))
 
     def _top(self, market: Market) -> Row:
-        quote = self.engine.quotes[market.instrument]
+        quote = self.engine.published_quote(market.instrument)
         prices = {"bidPrice": text(quote.bid), "bidQty": DEPTH, "askPrice": text(quote.ask), "askQty": DEPTH}
-        time = {} if market.kind == "spot" else {"time": self.engine.now() // NS_PER_MS}
+        time = {} if market.kind == "spot" else {"time": (quote.at or 0) // NS_PER_MS}
         return {"symbol": self.symbols(market)[0], **prices, **time}
 
     def _day(self, market: Market) -> Row:

@@ -9,7 +9,6 @@ from quorum.schemas.base import Event, Record, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import NoticeKind, Severity
 from quorum.schemas.fields import FEW, Amount, Blob, Count, Fact, Label, Name, Note, Text, TimeOrZero
-from quorum.schemas.migrations.codes import alert_code
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
@@ -28,11 +27,6 @@ class AlertRaised(Event, frozen=True, kw_only=True):
     """What has happened, such as `halted` or `trade_refused`. Empty if an earlier release wrote the alert."""
     facts: dict[Name, Fact] = msgspec.field(default_factory=dict)
     """The values that `text` names. The fact `reason` is a code too, such as `no_price`."""
-
-    @property
-    def known_code(self) -> str:
-        """The code, also of an alert that was stored without one. The field stays empty, so a log keeps its hash."""
-        return self.code or alert_code(self.text, is_from_desk=bool(self.cause), is_refusal=bool(self.refuses))
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):

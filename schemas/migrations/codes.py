@@ -1,12 +1,19 @@
-"""Gives a code to the events that were stored without one, and compares today's events with those."""
+"""Finds the code of an event that was stored without one, and compares today's events with those.
+
+The stored event stays as it is, so that its log keeps its hash. Whoever acts on a code asks `code_of`.
+"""
 
 import msgspec
 
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.migrations.v0_6.alerts import alert_code
 
-__all__ = ["alert_code", "is_stored_form"]
-
 _ADDED_FIELDS = frozenset({"code", "facts"})
+
+
+def code_of(event: AlertRaised) -> str:
+    """Return an event's code, whichever release stored it."""
+    return event.code or alert_code(event.text, is_from_desk=bool(event.cause), is_refusal=bool(event.refuses))
 
 
 def is_stored_form(recorded: bytes, rebuilt: bytes) -> bool:

@@ -18,6 +18,7 @@ from quorum.schemas.events.decisions import PositionWanted, TradeApproved, Trade
 from quorum.schemas.events.execution import AT_LIMIT, NO_CASH, PASSED, PAYMENTS, OrderCanceled, OrderExpired
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
+from quorum.schemas.migrations.codes import code_of
 
 SCALED_BELOW = 0.99
 CUT_BELOW = Decimal("0.9")
@@ -109,7 +110,7 @@ class Shortfalls:
             self._scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if event.known_code == "stop_awaits_fill":
+        if code_of(event) == "stop_awaits_fill":
             self._stop_waits = self._stop_waits or event.text
 
     def on_trade_approved(self, event: TradeApproved) -> None:

@@ -22,6 +22,7 @@ from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.execution import PAYMENTS, FundingPaid, OrderExpired, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.migrations.codes import code_of
 
 
 class TradingWatch:
@@ -85,7 +86,7 @@ class TradingWatch:
         self.holdings[event.key].expired_at.append(event.observed_at)
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        if event.known_code == "action_not_applied":
+        if code_of(event) == "action_not_applied":
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 
     def on_trade_approved(self, event: TradeApproved) -> None:

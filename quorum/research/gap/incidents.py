@@ -13,6 +13,7 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import DECLINED, NO_POWER, OrderCanceled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.migrations.codes import code_of
 
 Kind = Literal["downtime", "late candles", "missing candle", "revised candle", "refused order", "missed entry"]
 LATE_NS = NS_PER_MIN
@@ -92,5 +93,5 @@ def _of_orders(session: LiveSession) -> Iterator[Incident]:
         ):
             yield Incident("refused order", entry.observed_at, entry.observed_at, entry.key, entry.reason)
     for alert in session.derived(AlertRaised):
-        if alert.known_code == "entry_missed":
+        if code_of(alert) == "entry_missed":
             yield Incident("missed entry", alert.observed_at, alert.observed_at, detail=alert.text)

@@ -12,7 +12,7 @@ from tests.support.architecture.tree import Source, imports
 
 MODULES = frozenset(
     "__future__ abc array ast binascii bisect collections contextlib cryptography dataclasses decimal enum fractions "
-    "functools hashlib heapq itertools math msgspec numpy operator quorum re struct typing unicodedata".split()
+    "functools hashlib heapq itertools math msgspec numpy operator quorum re string struct typing unicodedata".split()
 )
 """Modules that the core may import. None of them reads a clock, a file, a socket or a source of randomness."""
 

@@ -178,6 +178,8 @@ def apply_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     instrument = desk.instruments.get(event.key)
     if instrument is None:
         return
+    if watermark := desk.breakers.watermark:  # the fills from before the action are in the old prices
+        breakers.advance_watermark(desk, watermark, min(event.occurred_at, desk.now))
 
     # Ingestion records the time of each new action, even of one that it cannot apply and returns None for.
     last_taken_at = instrument.market.actions.get(event.action)
@@ -208,7 +210,7 @@ RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
     SeriesPublished: (consensus.on_event,),
     FundingSettled: (consensus.on_event,),
     CorporateActionTaken: (apply_corporate_action,),
-    BacklogFound: (breakers.on_event,),
+    BacklogFound: (breakers.on_event, consensus.on_event),
     HistoryGiven: (ingestion.on_event, consensus.on_event),
     RecordGiven: (consensus.on_event,),
     # From the models

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents import agenda
-from quorum.agents.breakers import losses, markets
+from quorum.agents.breakers import losses, market_time, markets
 from quorum.agents.consensus import questions, scoring
 from quorum.agents.desk import Desk
 from quorum.agents.goals import following
@@ -98,6 +98,9 @@ def end_of_bulk(desk: Desk, frame: Frame, lo: int, until: int, max_rows: int) ->
     if desk.watches_losses and desk.is_backtest_without_late_bars:
         until = min(until, desk.breakers.day_end + 1)  # its daily loss restarts after the day's last tick
 
+    if watermark := desk.breakers.watermark:
+        until = min(until, watermark.until)
+
     bar_ns = desk.bar_s * NS_PER_S
     bar_end = (desk.now // bar_ns + 1) * bar_ns
     # The rolling loss keeps one peak of equity for each slot of time.
@@ -115,10 +118,11 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> in
     ticks = TickBlock.of_rows(frame, lo, hi)
     rows_needing_step = ticks.rows[_needs_step(desk, ticks)]
     end = int(rows_needing_step.min()) if len(rows_needing_step) > 0 else hi
+    market_times = _market_times(desk, frame, lo, end)
     if end > lo and desk.watches_losses:
         equity_changes = np.empty(hi - lo)
         equity_changes[ticks.rows - lo] = _equity_changes(desk, ticks)
-        end = lo + losses.apply_ticks(desk, equity_changes[: end - lo], frame.observed_at[lo:end])
+        end = lo + losses.apply_ticks(desk, equity_changes[: end - lo], market_times)
     if end == lo:
         return lo
 
@@ -128,7 +132,28 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int, first_seq: int) -> in
     desk.seq = first_seq + (end - lo) - 1
     desk.equity_changed_seq = desk.seq
     desk.now = max(desk.now, frame.observed_at.item(end - 1))
+    if watermark := desk.breakers.watermark:
+        market_time.skip_to(watermark, market_times.item(end - lo - 1))
     return end
+
+
+def _market_times(desk: Desk, frame: Frame, lo: int, hi: int) -> Ints:
+    """Return the market's time with each of the rows [lo, hi)."""
+    observed_at = frame.observed_at[lo:hi]
+    watermark = desk.breakers.watermark
+    if watermark is None:
+        return observed_at
+    return np.maximum.accumulate(np.clip(frame.occurred_at[lo:hi], watermark.at, observed_at))
+
+
+def _end_of_quiet_market_time(desk: Desk) -> int:
+    """Return the time from which a live price needs a step: it begins a day or a slot, or reaches an early fill."""
+    state = desk.breakers
+    until = state.day_end + 1 if desk.watches_losses and state.day_end else NEVER
+    if watermark := state.watermark:
+        loss_slot_end = (watermark.at // losses.SLOT_NS + 1) * losses.SLOT_NS
+        until = min(until, loss_slot_end, market_time.next_deferred_at(watermark))
+    return until
 
 
 def _needs_step(desk: Desk, ticks: TickBlock) -> NDArray[np.bool_]:
@@ -142,6 +167,8 @@ def _needs_step(desk: Desk, ticks: TickBlock) -> NDArray[np.bool_]:
     needs_step |= (ticks.prices < low) | (ticks.prices > high)
     until = np.where(ticks.is_quote, quotes_until, trades_until) if ticks.has_quotes else trades_until
     needs_step |= (times < since) | (times >= until)
+    if not desk.is_backtest_without_late_bars:
+        needs_step |= times >= _end_of_quiet_market_time(desk)
 
     settings = desk.book.breakers
     if settings.max_spread_bps and ticks.has_quotes:
@@ -159,7 +186,8 @@ def quiet_range(desk: Desk, instrument: InstrumentState) -> QuietRange:
     if instrument.spec.roll_to or instrument.name in desk.predecessors:
         return _NO_TICKS
     # An exchange rate revalues other positions, and the next tick ends the valuation of a position at its fill price.
-    if desk.watches_losses and (instrument.index in desk.rates.converted_by or instrument.fill_markup.multiple != 1.0):
+    has_markup = instrument.fill_markup != losses.NO_MARKUP
+    if desk.watches_losses and (instrument.index in desk.rates.converted_by or has_markup):
         return _NO_TICKS
 
     since, trades_until, quotes_until = times_within_bar(instrument, desk.bar_s)
@@ -205,8 +233,10 @@ def _calls_scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Instrumen
 def _equity_changes(desk: Desk, ticks: TickBlock) -> Floats:
     """Return by how much each tick changes the book's equity: the price's change times the position."""
     instruments = [desk.instrument_list[index] for index in ticks.indexes]
+    state = desk.breakers
+    held_names = state.equity_per_point if state.watermark else desk.active_instruments
     equity_per_point = [
-        desk.breakers.equity_per_point.get(instrument.name, 0.0) if instrument.name in desk.active_instruments else 0.0
+        state.equity_per_point.get(instrument.name, 0.0) if instrument.name in held_names else 0.0
         for instrument in instruments
     ]
     previous_prices = np.empty_like(ticks.prices)

@@ -85,6 +85,8 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     desk.equity_changed_seq = desk.seq
     if observed_at > desk.now:
         advance_clock(desk, observed_at)
+    if watermark := desk.breakers.watermark:  # a command or a fill is ahead of this price
+        breakers.advance_watermark(desk, watermark, min(occurred_at, observed_at))
 
     # A tick that is older than the last price still counts, unless it belongs to an earlier bar.
     is_out_of_order = kind != BAR and occurred_at < instrument.market.priced_at
@@ -201,8 +203,8 @@ def decide(desk: Desk) -> None:
     # 3. Each instrument gets its exits and stops, and loses the orders that it no longer wants.
     intents = decide_on_dirty(desk)
 
-    # 4. An entry that rests at the venue must still fit the limits.
-    if not desk.bars_due_at:
+    # 4. An entry that rests at the venue must still fit the limits, once the prices are those of the present.
+    if not (desk.bars_due_at or desk.breakers.watermark):
         for instrument in risk.review_working_entries(desk):
             orders.cancel_entries(desk, instrument, NO_LONGER_FITS)
             intents[instrument] = []
@@ -218,7 +220,9 @@ def decide(desk: Desk) -> None:
 
 def run_due_book_tasks(desk: Desk) -> None:
     """Run the book-wide tasks that are due: record equity, search for lessons, and trip or reset circuit breakers."""
-    if desk.now >= desk.accounts.mark_at and accounts.on_timer(desk):
+    # Behind the watermark, a mark would value the present positions at older prices.
+    is_mark_due = desk.now >= desk.accounts.mark_at and not desk.breakers.watermark
+    if is_mark_due and accounts.on_timer(desk):
         breakers.check_accounts(desk)
     if desk.now >= desk.memory.lessons.due:
         memory.on_timer(desk)
@@ -347,9 +351,7 @@ def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
 
 def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an exit may be sent although the book still waits for a backlog, a bar or an answer."""
-    # No later target could take back an operator's exit, that of a restriction, or the rest of a stopped position.
-    is_closing = instrument.trade is not None and instrument.trade.ended_by is not None
-    if is_closing or instrument.goal.is_manual or desk.restriction_on(instrument, "close"):
+    if orders.is_exit_final(desk, instrument):
         return True
 
     # A portfolio's weights, a vote, or the rest of a backlog may still change the goal.
@@ -378,8 +380,8 @@ def advance_to(desk: Desk, record: Event) -> None:
 
 def advance_clock(desk: Desk, now: int) -> None:
     """Move the book's clock forward to a later time, in ns."""
-    if desk.watches_losses:
-        breakers.before_time_passes(desk, now)
+    if desk.watches_losses or desk.breakers.watermark:
+        breakers.before_clock_moves(desk, now)
     desk.now = now
 
 

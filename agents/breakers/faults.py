@@ -146,6 +146,15 @@ def check_suspect_fills(desk: Desk, instrument: InstrumentState) -> None:
         board.halt(desk, instrument.name, problem)
 
 
+def clear_suspect_fills(instrument: InstrumentState, until: int) -> None:
+    """Stop suspecting the fills up to the time `until` that fit the recent prices, which a backlog has now brought."""
+    instrument.suspect_fills = [
+        fill
+        for fill in instrument.suspect_fills
+        if fill.filled_at > until or not _fits_recent_prices(instrument, fill.price)
+    ]
+
+
 def _fits_recent_prices(instrument: InstrumentState, price: float) -> bool:
     """Return whether a price is in or near the range of the market's latest bars, which span up to a day."""
     market = instrument.market

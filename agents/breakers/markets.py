@@ -33,9 +33,7 @@ def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before:
 
     # A flash move is the change from one close to the next, in percent.
     if settings.flash_move_pct and close_before and market.close != close_before:
-        board.record_if_over_limit(
-            desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument
-        )
+        board.record_if_over_limit(desk, "flash_move", _change_pct(close_before, market.close), instrument)
 
     # The spread counts in basis points.
     if kind == QUOTE and market.price:
@@ -45,6 +43,23 @@ def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before:
     if settings.max_move_pct:
         move_pct = _record_move(instrument, row, _slot_ns(settings))
         board.record_if_over_limit(desk, "fast_move", move_pct, instrument)
+
+
+def breaker_about_to_trip(desk: Desk, instrument: InstrumentState, *responses: str) -> str:
+    """Return the name of a breaker with one of these responses that the last price would trip as a close, or "".
+
+    Only `flash_move` waits for the end of a bar. The others trip in the decision that follows their price.
+    """
+    settings = desk.book.breakers
+    market = instrument.market
+    if not (settings.flash_move_pct and market.close and settings.response("flash_move") in responses):
+        return ""
+    return "flash_move" if _change_pct(market.close, market.price) > settings.flash_move_pct else ""
+
+
+def _change_pct(before: float, after: float) -> float:
+    """Return the size of a rise or a fall, in percent."""
+    return 100.0 * abs((after - before) / before)
 
 
 def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill: OrderFilled) -> None:

@@ -10,8 +10,8 @@ A breaker is measured in the function that learns its value. `board` then compar
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.breakers import board, doubts, faults, losses, markets, strategy, timetable, voters
-from quorum.agents.breakers.losses import before_time_passes
+from quorum.agents.breakers import board, doubts, faults, losses, market_time, markets, strategy, timetable, voters
+from quorum.agents.breakers.market_time import advance_watermark, before_clock_moves
 from quorum.agents.breakers.strategy import is_answer_awaited, on_silent_strategy
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
@@ -43,8 +43,9 @@ from quorum.schemas.events.targets import HaltRequested, StrategyFailed, Strateg
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 __all__ = [
+    "advance_watermark",
     "allows_booking",
-    "before_time_passes",
+    "before_clock_moves",
     "check_accounts",
     "is_answer_awaited",
     "on_decision",
@@ -95,6 +96,7 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
             strategy.on_halt_request(desk, event)
         case BacklogFound():
             strategy.on_backlog(desk, event)
+            market_time.on_backlog(desk, event)
 
         # The models
         case VerdictGiven() | VerdictFailed() if desk.has_voters:
@@ -127,6 +129,11 @@ def on_timer(desk: Desk) -> None:
     if desk.breakers.breaches:
         board.trip_breached(desk)
 
+    # Behind the watermark, equity is that of the past. It is kept up to date, and judged once the prices have come.
+    if desk.breakers.watermark:
+        losses.recompute_equity(desk)
+        return
+
     # At the end of a trading day, checking the equity also restarts the daily loss from zero. That must precede the
     # resets, or yesterday's loss would trip its breaker again.
     if desk.watches_losses:
@@ -144,10 +151,13 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
     """Update the restrictions on one instrument: those of its calendar and expiry, and its circuit breakers."""
     if instrument.has_timetable:
         timetable.apply_timetable(desk, instrument)
-    if instrument.suspect_fills:
+
+    # Behind the watermark, the prices that would explain a fill or close a gap are still to come.
+    has_present_prices = desk.breakers.watermark is None
+    if instrument.suspect_fills and has_present_prices:
         faults.check_suspect_fills(desk, instrument)
     max_gap_s = desk.book.breakers.max_data_gap_s
-    if max_gap_s:
+    if max_gap_s and has_present_prices:
         markets.measure_data_gap(desk, instrument, max_gap_s)
 
     if instrument.breaches:
@@ -204,8 +214,8 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
 def on_position(desk: Desk, instrument: InstrumentState, booking: Booking, position_before: Decimal) -> None:
     """Tell the breakers that a fill or an adjustment has been booked, and has changed the position."""
     if isinstance(booking, OrderFilled):
-        if desk.watches_losses:
-            losses.value_at_fill_price(instrument, booking)
+        if desk.watches_losses or desk.breakers.watermark:
+            market_time.on_fill(desk, instrument, booking)
         return
 
     # An adjustment, such as a fee in the traded coin, must not open or reverse a position.

@@ -23,6 +23,8 @@ def count_verdict(desk: Desk, verdict: VerdictGiven | VerdictFailed) -> None:
 def count_vote(desk: Desk, result: ConsensusReached | ConsensusFailed) -> None:
     """Count a vote's result towards the breakers on model outages and on disagreement."""
     failure = result.reason if isinstance(result, ConsensusFailed) else ""
+    if desk.breakers.watermark:  # a command has moved the clock past the deadline, and the answers may be behind it
+        failure = ""
 
     # Only a lack of answers is an outage. Models that disagree or abstain are working.
     board.count_streak(desk, "model_outage", is_bad=failure == "no_quorum")

@@ -33,8 +33,9 @@ from quorum.ledger.position import sign
 from quorum.market.bars import BAR_POLL_NS, grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.texts import poll_patience_s
 from quorum.schemas.codec import encode_lines
-from quorum.schemas.events.control import AnalysisRequested, clock_id
+from quorum.schemas.events.control import AnalysisRequested, BacklogFound, clock_id
 from quorum.schemas.events.decisions import NewsVetted, QuestionScreened
 from quorum.schemas.events.verdicts import (
     ANALYSIS,
@@ -53,6 +54,10 @@ Trigger = Literal["cadence", "news", "entry", "request"]
 """What has caused a question. `cadence` is the schedule."""
 FEED_START_NS = 5 * NS_PER_MIN
 """After a downtime, a question that it has delayed waits this long for the feeds."""
+MAX_TEXT_DELAY_NS = NS_PER_MIN
+"""After a longer downtime, questions wait for the first poll of the feeds of texts."""
+FIRST_POLL_AFTER_NS = 10 * NS_PER_S
+"""The time from a book's start until its feeds have sent their first requests."""
 _UNSET_UNTIL_SCHEDULES_ARE_BUILT = NEVER
 """The timer of the questions has this value while a calendar lacks its schedule, as in a new book."""
 
@@ -117,8 +122,7 @@ def ask_on_schedule(desk: Desk) -> None:
             questions.schedules.setdefault(calendar_name, QuestionSchedule(first_at))
         questions.due = desk.now
 
-    # Nothing is asked while the book catches up after an outage: answers cost money, and could open no position.
-    questions.due = max(questions.due, desk.breakers.catching_up_until)
+    questions.due = max(questions.due, _caught_up_at(desk))
     if desk.now < questions.due:
         return
 
@@ -169,8 +173,30 @@ def would_price_wake_question(desk: Desk, instrument: InstrumentState) -> bool:
 
 
 def _can_ask_at(desk: Desk) -> int:
-    """Return the earliest time for a question. Nothing is asked while the book catches up after an outage."""
-    return max(desk.now, desk.breakers.catching_up_until)
+    """Return the earliest time for a scheduled question."""
+    return max(desk.now, _caught_up_at(desk))
+
+
+def _caught_up_at(desk: Desk) -> int:
+    """Return when the book has the prices and texts that it missed in its last outage.
+
+    Before that, answers would cost money, and could open no position or would lack the news.
+    """
+    return max(desk.breakers.catching_up_until, desk.voting.questions.resumes_at)
+
+
+def on_backlog(desk: Desk, backlog: BacklogFound) -> None:
+    """Put the questions off until an outage's backlog is over, and the feeds have had time to fetch what it missed."""
+    if backlog.is_planned:  # such a book fetches its texts before it runs
+        return
+    resumes_at = backlog.until
+
+    # Feeds start with the book, and only a shorter outage is within their usual delay.
+    reads_texts = desk.book.follow or desk.texts.fingerprints
+    if reads_texts and backlog.until - desk.now > MAX_TEXT_DELAY_NS:
+        resumes_at += FIRST_POLL_AFTER_NS + round(poll_patience_s(len(desk.instruments)) * NS_PER_S)
+    questions = desk.voting.questions
+    questions.resumes_at = max(questions.resumes_at, resumes_at)
 
 
 def _advance_schedule(desk: Desk, schedule: QuestionSchedule, instrument_names: list[str]) -> list[InstrumentState]:
@@ -267,12 +293,13 @@ def _has_fresh_price(voting: Voting, instrument: InstrumentState, bar_s: int, no
 
 def ask_before_entries(desk: Desk) -> None:
     """Ask the models at once about each instrument in which the strategy has just begun to want a position."""
-    is_catching_up = desk.now < desk.breakers.catching_up_until
-    if is_catching_up:  # after an outage, answers would cost money and open no position
+    if desk.now < _caught_up_at(desk):
         return
 
-    # Only an instrument that awaits a decision, now or from an earlier moment, can have a new signal.
-    undecided_names = sorted({*desk.dirty, *desk.postponed})
+    # Only an instrument that awaits a decision, now or from an earlier moment, can have a new signal. But any may have
+    # got one while the questions waited for the feeds.
+    has_just_resumed = desk.now < desk.voting.questions.resumes_at + _time_to_answer_ns(desk.book)
+    undecided_names = sorted(desk.instruments if has_just_resumed else {*desk.dirty, *desk.postponed})
     last_asked_signals = desk.voting.questions.signals_asked_for
 
     to_ask: dict[InstrumentState, None] = {}

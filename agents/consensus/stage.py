@@ -34,7 +34,7 @@ from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import AnalysisRequested, HistoryGiven, RecordGiven
+from quorum.schemas.events.control import AnalysisRequested, BacklogFound, HistoryGiven, RecordGiven
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, NewsVetted
 from quorum.schemas.events.documents import PassagesRetrieved
@@ -67,6 +67,8 @@ def on_event(desk: Desk, event: Event) -> Sequence[VoteResult]:  # noqa: C901 - 
             outcomes.record_vote_result(desk, event)
         case NewsVetted():
             questions.ask_on_news(desk, event)
+        case BacklogFound() if desk.has_voters:
+            questions.on_backlog(desk, event)
         case AnalysisRequested():
             questions.ask_on_request(desk, event)
         case PassagesRetrieved():

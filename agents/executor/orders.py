@@ -155,7 +155,7 @@ class RequestedOrder(Struct, eq=False):
     def send_deadline(self) -> int:
         """The time by which this entry must be sent to the venue, or `NEVER`.
 
-        Closing orders have no deadline. Nor has an accepted stop entry, which waits for its trigger.
+        A closing order that is being sent has none. Nor has an accepted stop entry, which waits for its trigger.
         """
         awaits_trigger = self.request.is_stop_entry and self.is_accepted
         if self.role != "entry" or awaits_trigger:

@@ -25,7 +25,14 @@ from quorum.agents.executor.state import ExecutorState, VenueMismatch
 from quorum.ledger.money import ZERO, plain, to_cent, total
 from quorum.ledger.order_states import NOT_RESTING, PROTECTIVE, TRIGGERED_LOT_TOO_SMALL
 from quorum.schemas.base import derived_id
-from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, role_name
+from quorum.schemas.events.execution import (
+    REMOVED,
+    OrderCanceled,
+    OrderExpired,
+    OrderRejected,
+    PositionAdjusted,
+    role_name,
+)
 from quorum.schemas.venue import OrderReport
 
 NOTABLE_DUST = Decimal("0.01")
@@ -282,7 +289,11 @@ def _resolve_small_lots(
 
 
 def _update_unsent_exit(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> None:
-    """Update an exit that has no order at the venue. It ends if it keeps failing, or has too little left to trade."""
+    """Update an exit that has no order at the venue. It ends if it is late, keeps failing, or has too little left."""
+    # The signal behind a late exit may have ended. The desk sends it again if it has not.
+    if not order.is_accepted and 0 < order.request.place_by < state.now:
+        log.end_order(state, order, OrderExpired)
+        return
     if order.failures >= MAX_FAILURES:
         log.end_order(state, order, OrderRejected, order.last_venue_reason)
         return

@@ -132,13 +132,17 @@ def entry_waits_until(desk: Desk, instrument: InstrumentState) -> int:
     if not (schedule and _waits_for_vote(desk.book, instrument)):
         return 0
 
-    # There is a vote to wait for only if its question is open, or is due and only held back by a late bar.
-    is_question_held_back = primary.name in schedule.awaiting_price
+    # There is a vote to wait for only if its question is open, or is due and only held back by a late bar or by feeds
+    # that are catching up.
+    settings = desk.book.analysts
+    resumes_at = desk.voting.questions.resumes_at
+    awaits_feeds = desk.now < resumes_at and (schedule.next_at <= desk.now or settings.when == "entry")
+    is_question_held_back = awaits_feeds or primary.name in schedule.awaiting_price
     if not (is_question_held_back or _has_open_question(desk.voting, primary.name)):
         return 0
 
-    settings = desk.book.analysts
-    asked_at = _estimate_asked_at(desk.now, schedule.last_at, settings.every_min * NS_PER_MIN, desk.bar_s * NS_PER_S)
+    due_at = max(schedule.last_at, resumes_at)
+    asked_at = _estimate_asked_at(desk.now, due_at, settings.every_min * NS_PER_MIN, desk.bar_s * NS_PER_S)
 
     # The wait allows for a late bar and for the voters' deadline, but ends before the last price goes stale.
     vote_due_at = asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S

@@ -142,18 +142,21 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         limit_price=params.limit,
         reduce_only=True,
         place_from=place_from,
+        place_by=approval.place_by,
         auction=auction,
         on_news=_may_know_more_than_last_price(desk, instrument),  # a simulated venue then fills it at no older price
         exit_kind=approval.exit_kind,
     )
 
+    # A backlog's last price is not the present one, so no slippage is measured from it.
+    is_catching_up = desk.now < desk.breakers.catching_up_until
     instrument.orders.working[request.id] = Order(
         id=request.id,
         params=params,
         open_quantity=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
-        price_when_sent=instrument.market.price,
+        price_when_sent=0.0 if is_catching_up else instrument.market.price,
         awaits_auction_until=place_from if auction else 0,
     )
 
@@ -161,6 +164,12 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
     intended_auction = instrument.goal.scheduled_auction
     if intended_auction:
         auctions.warn_of_missed_close(desk, instrument, request)
+
+
+def is_exit_final(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether no signal can take an exit back: an operator's, a restriction's, or the rest of a closed trade."""
+    is_closing = instrument.trade is not None and instrument.trade.ended_by is not None
+    return is_closing or instrument.goal.is_manual or bool(desk.restriction_on(instrument, "close"))
 
 
 def place_protection(

@@ -20,6 +20,7 @@ from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import VETOED, Reason, Rejection
 from quorum.agents.risk import decisions, proposals
+from quorum.agents.risk.checks import restriction_on_entry
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.state.goals import LegKey, SizedLeg
 from quorum.agents.state.risk import PendingApproval, PendingManualTrade, RiskFileCheck
@@ -273,7 +274,7 @@ def _release_risk_file(desk: Desk) -> None:
 def needs_confirmation(desk: Desk, instrument: InstrumentState, side: int, size: ApprovedSize) -> bool:
     """Return whether a person must confirm an entry, as a breaker, real money or a large position may demand."""
     is_real = desk.is_live and venue_of(instrument.name) in desk.book.accounts
-    if desk.restriction_on(instrument, "ask") or (is_real and desk.book.risk.confirm_real_entries):
+    if restriction_on_entry(desk, instrument, "ask") or (is_real and desk.book.risk.confirm_real_entries):
         return True
     threshold = desk.decimal_limits.get("confirm_above_notional")
     if threshold is None:
@@ -334,7 +335,7 @@ def ask_person(
         notional=to_cent(max(quantity * unit_value, CENT)),
         expires_at=expires_at,
         request=instrument.goal.request_id,
-        breaker=desk.restriction_on(instrument, "ask"),
+        breaker=restriction_on_entry(desk, instrument, "ask"),
         **manual_trade_fields,
     )
     agenda.set_timer(desk, expires_at, instrument)

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
+from quorum.agents.breakers.markets import breaker_about_to_trip
 from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import level_price
 from quorum.agents.instrument import InstrumentState
@@ -56,15 +57,23 @@ class ChecksOutcome(Struct, frozen=True, gc=False):
     passed_checks: list[Checked]
 
 
+def restriction_on_entry(desk: Desk, instrument: InstrumentState, *responses: str) -> str:
+    """Return the name of a restriction with one of these responses, or of a breaker that the last price would trip."""
+    name = desk.restriction_on(instrument, *responses)
+    if name or not desk.has_price_breakers:
+        return name
+    return breaker_about_to_trip(desk, instrument, *responses)
+
+
 def restriction_rejection(desk: Desk, instrument: InstrumentState) -> Rejection | None:
     """Return a rejection if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
     # Two kinds of restriction forbid entries: those that stop new ones, and those that also close positions.
-    name = desk.restriction_on(instrument, "stop", "close")
+    name = restriction_on_entry(desk, instrument, "stop", "close")
     if not name:
         return None
     restriction = (desk.breakers.restrictions | instrument.restrictions).get(name)
 
-    # A restriction that is missing here is a breaker at another venue of a routed symbol.
+    # A restriction that is missing here is a breaker that is about to trip, or one at another venue of the symbol.
     if restriction is None or restriction.source == "breaker":
         return Rejection("breaker", name)
 

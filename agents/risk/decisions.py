@@ -16,6 +16,7 @@ from quorum.agents.goals.progress import drop_leg
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
+from quorum.agents.orders.requests import is_exit_final
 from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, retry_bars, when_retried
 from quorum.agents.policy.sizing import expiry_before_close, fill_timeout_s
 from quorum.agents.risk.checks import all_failed_checks, collar_price
@@ -26,10 +27,12 @@ from quorum.agents.state.orders import OrderParams
 from quorum.agents.state.risk import Deferral
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, exact, plain
-from quorum.schemas.base import NS_PER_S, venue_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.fields import LATEST_NS
 
+RETRY_WITHIN_NS = NS_PER_MIN
+"""An exit counts as a second try if it follows the failure of another within this time."""
 _NO_LEVEL = PriceLevel()
 
 
@@ -52,7 +55,25 @@ def approve_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, q
         limit_price=params.limit,
         exit_kind=proposal.exit_kind,
         request=proposal.request,
+        place_by=_exit_deadline(desk, instrument) if desk.is_live else 0,
     )
+
+
+def _exit_deadline(desk: Desk, instrument: InstrumentState) -> int:
+    """Return until when a live exit may be placed, or 0 if it has no deadline.
+
+    A desk cannot know that it is late. So an exit that follows a signal expires like an entry, and the desk then
+    decides again on the newest signal.
+    """
+    if is_exit_final(desk, instrument):
+        return 0
+
+    # The second try has none, or an executor that is always slow could never close a position.
+    backoff = instrument.orders.backoffs.get("exit")
+    if backoff and desk.now <= backoff.until + RETRY_WITHIN_NS:
+        return 0
+    place_from, _ = auctions.when_to_place(desk, instrument)
+    return (place_from or desk.now) + desk.limits.max_order_delay_s * NS_PER_S
 
 
 def approve_takeover(desk: Desk, entry: OrderIntent) -> TradeApproved:
@@ -247,7 +268,7 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, d
     retry_when = when_retried(rejection.reason)
     if retry_when is When.EXIT:  # it waits for other positions to close, but not for ever
         agenda.set_timer(desk, exit_wait_ends_at(instrument, deferral.awaits_exits_since, desk.bar_s), instrument)
-    elif rejection.reason == "stale price":
+    elif rejection.reason == "stale price" or _awaits_calmer_price(desk, instrument, rejection):
         instrument.watch_next_price()
     elif rejection.limit == "hours" and instrument.entry_hours:
         agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
@@ -259,6 +280,11 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, d
     # These reasons may also pass sooner, when another instrument's position or orders change.
     if retry_when in (When.EXIT, When.LATER):
         agenda.wait_for_headroom(desk, instrument)
+
+
+def _awaits_calmer_price(desk: Desk, instrument: InstrumentState, rejection: Rejection) -> bool:
+    """Return whether an entry was rejected for a breaker that has not tripped yet, and may not if the price returns."""
+    return rejection.reason == "breaker" and not desk.restriction_on(instrument, "stop", "close")
 
 
 def log_rejected_entry(desk: Desk, entry: OrderIntent, rejection: Rejection) -> None:

@@ -51,9 +51,37 @@ class FillMarkup(NamedTuple):
     """How a position is valued while some of it has filled after its instrument's last price."""
 
     priced_at: int = 0
-    """This is the time of that last price. The markup ends with the next one."""
+    """This is the time of that last price."""
     multiple: float = 1.0
     """At this multiple of the last price, the newly filled quantity counts at its fill price."""
+    new_share: float = 0.0
+    """This is the newly filled quantity's share of the position."""
+    filled_at: int = 0
+    """The markup ends with the first price from this time on."""
+
+
+class UnpricedFill(NamedTuple):
+    """A fill that may be newer than the prices that the book has seen."""
+
+    filled_at: int
+    instrument: str
+    quantity: Decimal
+    """It is negative for a sale."""
+    price: float
+
+
+class Watermark(Struct):
+    """The market's time, while a command or a fill has moved the book's clock past it; see `market_time.py`."""
+
+    at: int
+    """The book has seen the prices up to this time."""
+    until: int
+    """The backlog of prices ends here."""
+    early_fills: list[UnpricedFill] = []
+    """These fills are booked, but happened after `at`. The oldest comes first."""
+    restarted_breakers: list[str] = []
+    """An operator has had these loss breakers measure afresh, from the equity at the time `restart_at`."""
+    restart_at: int = NEVER
 
 
 class ClosedBar(NamedTuple):
@@ -109,6 +137,12 @@ class Breakers(Struct):
     restrictions: dict[str, Restriction] = {}
     catching_up_until: int = 0
     """Until this time, the journal has only the backlog of an outage."""
+    watermark: Watermark | None = None
+    """It is None while the market's time is that of the book's clock."""
     suspended: dict[str, dict[str, Restriction]] = {}
     """This has, by instrument that has left the book, its open breakers. They open again if it returns."""
     position_doubts: dict[str, PositionDoubt] = field(default_factory=dict, name="doubts")
+
+    def market_time(self, now: int) -> int:
+        """Return the time up to which the book has seen the market, if its clock shows `now`."""
+        return self.watermark.at if self.watermark else now

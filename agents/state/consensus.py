@@ -70,6 +70,8 @@ class QuestionsState(Timed, kw_only=True):
     """Questions about a position show these votes: the one that led to it, and the latest. The key is as above."""
     shown_sides: dict[str, int] = {}
     """By instrument, this has the side of the position in its last question, if plans are kept."""
+    resumes_at: int = 0
+    """After the last outage, the book's feeds have caught up at this time."""
 
 
 class RecentCandles(msgspec.Struct):

@@ -136,7 +136,6 @@ class Cases:
         yield Figure("overload, ticks sent a second", result.sent_per_s, load)
         yield Figure("kill, s until it is in the journal", result.kill.journaled_s, f"inf is over {KILL_PATIENCE_S:g}")
         yield Figure("kill, s until the desk has acted", result.kill.acted_s)
-        yield Figure("kill, s until the book is flat", result.kill.flat_s)
         for role, samples in result.mb_by_role.items():
             series = " ".join(f"{mb:.0f}" for mb in samples)
             yield Figure(f"overload, the {role}'s peak in MiB", max(samples), f"every {SAMPLE_S:g} s: {series}")

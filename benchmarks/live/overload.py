@@ -34,7 +34,7 @@ class KillTimes(NamedTuple):
 
     journaled_s: float
     acted_s: float
-    flat_s: float
+    """The desk has sent its exits. A paper account fills them only once the backlog has reached their time."""
 
 
 class Overload(NamedTuple):
@@ -58,7 +58,7 @@ def kill_times(observer: Observer) -> KillTimes:
     requested = observer.seen(CONTROL, "KillSwitchPulled")
     journaled = observer.seen(JOURNAL, "KillSwitchPulled")
     if not (requested and journaled):
-        return KillTimes(math.inf, math.inf, math.inf)
+        return KillTimes(math.inf, math.inf)
 
     def seconds_until_first(sightings: list[Sighting]) -> float:
         return max(sightings[0].at - requested[0].at, 0) / NS_PER_S if sightings else math.inf
@@ -69,7 +69,7 @@ def kill_times(observer: Observer) -> KillTimes:
     after = [report for report in reports if report.event.seq >= kill_seq]
     if after and _is_flat(before[-1]):
         raise SystemExit("the book was flat before the kill; run the case again")
-    return KillTimes(*map(seconds_until_first, (journaled, after, [*filter(_is_flat, after)])))
+    return KillTimes(seconds_until_first(journaled), seconds_until_first(after))
 
 
 def _capacity_per_s(deployment: Deployment, workload: Workload) -> float:
@@ -131,7 +131,7 @@ def overload(setup: Setup, workload: Workload, seconds: float) -> Overload:
             sent_per_s = sent.value / (time.monotonic() - began)
             waiting_at_kill = waiting_ticks()
             killed = deployment.run("control", "kill", BOOK, "--yes", "--reason", "benchmark", "--wait", 0)
-            wait_until(lambda: kill_times(observer).flat_s < math.inf, KILL_PATIENCE_S, POLL_S)
+            wait_until(lambda: kill_times(observer).acted_s < math.inf, KILL_PATIENCE_S, POLL_S)
             kill = kill_times(observer)
         if not observer.seen(CONTROL, "KillSwitchPulled"):
             raise SystemExit(f"the kill was not sent: {killed.stderr}")

@@ -33,14 +33,11 @@ from quorum.connectors.sources.news import SOURCES, Gdelt, NewsSource, open_news
 from quorum.connectors.sources.service import FetchedEvents, hurried
 from quorum.runtime.background import in_background
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.texts import PATIENCE_S, poll_patience_s
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.texts import NewsPublished
 
-PATIENCE_S = 25.0
-"""How long all sources together are waited for. GDELT's responses have been measured at 13 to 22 s."""
-PACE_S = 1.2
-"""A long watchlist gets this much for each symbol instead, because Yahoo and Finnhub take a request a second."""
 GDELT_REQUESTS = 3
 """GDELT takes a request every 5.5 s, so a watchlist shares this many."""
 MAX_GDELT_SUBJECTS = 20
@@ -104,7 +101,7 @@ class SourcePoller:
         """By source, why it cannot be asked about some instruments."""
         self._figures_since = figures_since or {}
         self._directory = _Directory()
-        self._patience_s = max(PATIENCE_S, PACE_S * len({each.instrument for each in feeds}))
+        self._patience_s = poll_patience_s(len({each.instrument for each in feeds}))
         self._requests: list[_Request] = []
         for group in _grouped(feeds):
             try:

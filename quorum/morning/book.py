@@ -19,7 +19,6 @@ from quorum.books.fitting import fitted_to
 from quorum.books.model_option import with_uses
 from quorum.books.prompt_file import prompt_of
 from quorum.books.starter import HORIZON_MIN, ticker_yaml, with_sections, write_book
-from quorum.connectors.feeds.followed import PATIENCE_S
 from quorum.connectors.sources.edgar import IDENTITY, Edgar
 from quorum.connectors.sources.service import hurried, time_at
 from quorum.connectors.voters import VOTERS
@@ -31,6 +30,7 @@ from quorum.runs.time_span import parse_time
 from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.holdings import HeldPosition, Holdings
+from quorum.schemas.book.texts import PATIENCE_S
 from quorum.schemas.book.voting import EXTRAS
 from quorum.schemas.currencies import currency_of, money_of
 from quorum.schemas.errors import ArchiveError, BookError, FeedError, SecretError

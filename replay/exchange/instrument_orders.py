@@ -34,13 +34,11 @@ from quorum.replay.exchange.market_rules import (
     trading_day,
 )
 from quorum.replay.exchange.matching import (
-    LATE_PRICE_NS,
     Hit,
     Prices,
     awaits_row,
     first_hit,
     is_limit_or_stop_entry,
-    is_market_exit,
     is_market_sale,
     match,
     meets_open,
@@ -382,9 +380,7 @@ class Listing:
             is_waiting = meets_open(order, moment.starts_at, moment.occurred_at)
             if order.awaits_row and order.ends_at <= moment.occurred_at:
                 ended.append(order)
-            if self.held.exits_take_late_prices and _is_exit_ahead_of_late_row(order, moment):
-                is_waiting = moment.kind != BAR  # of a bar, it gets the newest price, which is the close
-            elif not _is_active(order, moment, from_open=is_waiting):
+            if not _is_active(order, moment, from_open=is_waiting):
                 continue
 
             post_only_hit = match(order, moment, opening) if order.request.post_only else None
@@ -913,12 +909,6 @@ def _time_of(order: Working, hit: Hit, moment: Moment) -> int:
     It is never before the order's arrival, even at a late price.
     """
     return max(moment.starts_at if hit.phase == "open" else moment.occurred_at, order.active_at)
-
-
-def _is_exit_ahead_of_late_row(order: Working, moment: Moment) -> bool:
-    """Return whether an order is a market exit that is not canceled, and the row is a late one from before it."""
-    is_late = moment.observed_at - moment.occurred_at > LATE_PRICE_NS
-    return is_late and is_market_exit(order) and moment.last_at < order.active_at < order.ends_at
 
 
 def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:

@@ -30,8 +30,6 @@ OPENING_SHARE = 0.1
 """Part of a bar for which its open stands."""
 LONGEST_OPENING_NS = NS_PER_MIN
 """A question that is scheduled a minute into a bar shows the voters texts from after the open."""
-LATE_PRICE_NS = NS_PER_S
-"""Delay between a price and its place in the journal above which an operator's exit does not wait for a newer one."""
 
 
 class Hit(msgspec.Struct, frozen=True, gc=False):
@@ -58,12 +56,6 @@ def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
         return True
     delay = order.active_at - min(starts_at, order.request.observed_at)
     return order.informed_at <= starts_at and delay < opening_ns(starts_at, ends_at)
-
-
-def is_market_exit(order: Working) -> bool:
-    """Return whether an order reduces a position at the market, without waiting for an open or an auction."""
-    request = order.request
-    return request.role == "exit" and request.order_type == "market" and not request.place_from
 
 
 def is_market_sale(order: Working) -> bool:

@@ -24,7 +24,7 @@ from quorum.replay.exchange.funds import Funds
 from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.margin_call import MarginCall
 from quorum.replay.exchange.market_rules import in_units
-from quorum.replay.exchange.matching import Prices, is_market_exit, tightened
+from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, columns_of, empty_state
 from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
@@ -143,11 +143,7 @@ class SimulatedExchange:
         index = listing.index
         orders = listing.held.orders
         needs_row = listing.held.withdrawn or listing.held.is_awaited
-
-        # An operator's close lasts until nothing is left. Its exits need every row, even one from before them.
-        listing.held.exits_take_late_prices &= bool(orders or listing.held.quantity)
-        takes_any_row = listing.held.exits_take_late_prices and any(map(is_market_exit, orders.values()))
-        wake_at = 0 if needs_row or takes_any_row or self._carry.awaits_row else NEVER
+        wake_at = 0 if needs_row or self._carry.awaits_row else NEVER
 
         # A contract that is held has a time of settlement, and prices from which it may be liquidated.
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
@@ -319,15 +315,6 @@ class SimulatedExchange:
             for order in listing.held.orders.values():
                 if order.request.role == "entry" and order.cancel_reason is not None:
                     self._end_by(listing, order, sent_at, order.cancel_reason)
-
-    def hasten_exits(self, instruments: Iterable[str]) -> None:
-        """Let the market exits in these instruments fill at the next price, even if it is a late one from before them.
-
-        That lasts until an instrument has neither a position nor an order. Unknown instruments are ignored.
-        """
-        for listing in filter(None, map(self._by_name.get, instruments)):
-            listing.held.exits_take_late_prices = True
-            self._refresh(listing)
 
     def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
         """Have an order end when a cancel that is sent at `sent_at` arrives, unless it ends by then anyway."""

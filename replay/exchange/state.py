@@ -159,8 +159,6 @@ class InstrumentAccount(BookedPosition, kw_only=True):
     best_paths_gain: float = 0.0
     guess_errors: dict[str, int] = msgspec.field(default_factory=dict)
     """What the guesses so far have rounded away, in percent, by question; see `likely_path`."""
-    exits_take_late_prices: bool = False
-    """Whether an operator is closing the position, so that its market exits do not wait for late prices to catch up."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Assign a position change to the entries (lots) that it affects. A reduction hits `entry`, then the oldest."""

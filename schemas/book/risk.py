@@ -127,9 +127,9 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     passed. A bar that arrives more than a minute late also counts as stale. To accept a delayed feed, take 300 or the
     length of two bars, whichever is more, and add the delay beyond that minute."""
     max_order_delay_s: Seconds = 10
-    """Maximum time from deciding on an entry to sending it to the venue, in seconds. After that, the entry expires
-    unsent. Real orders are sent one at a time, so with `accounts` the default allows at least 4 seconds for each
-    instrument at a venue."""
+    """Maximum time from deciding on an entry, or on an exit that follows a signal, to sending it to the venue, in
+    seconds. After that, the order expires unsent, and the book decides again. Real orders are sent one at a time, so
+    with `accounts` the default allows at least 4 seconds for each instrument at a venue."""
     confirm_above_notional: Money | None = None
     """Notional above which a person must confirm a trade, in the book's currency."""
     confirm_real_entries: bool = False

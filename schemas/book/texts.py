@@ -21,6 +21,16 @@ from quorum.schemas.book.settings import (
     within,
 )
 
+PATIENCE_S = 25.0
+"""How long all the sources that a book follows are waited for. GDELT's responses have been measured at 13 to 22 s."""
+PACE_S = 1.2
+"""A long watchlist gets this much for each symbol instead, because Yahoo and Finnhub take a request a second."""
+
+
+def poll_patience_s(instrument_count: int) -> float:
+    """Return how long one poll of the sources that a book follows may take."""
+    return max(PATIENCE_S, PACE_S * instrument_count)
+
 
 class TextSettings(Section, frozen=True, kw_only=True):
     """Which texts (news and posts) the book accepts, and how they are checked before a model sees them."""

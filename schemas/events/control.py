@@ -375,6 +375,9 @@ class BacklogFound(Event, frozen=True, kw_only=True):
     """End of the backlog. Inputs that were observed before this time cause no entry."""
     is_planned: bool = False
     """True if the book runs only now and then, as in `quorum ask`. The backlog then raises no alert."""
+    is_overtaken: bool = False
+    """True if the next record, a command or a fill, goes ahead of older inputs. Those follow with its `observed_at`,
+    and only their `occurred_at` shows their age."""
 
 
 class ClockTicked(Event, frozen=True, kw_only=True):

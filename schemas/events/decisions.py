@@ -342,7 +342,7 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     max_cost: Notional | None = None
     """For a purchase that must not be paid with a loan: its share of the book's cash, in the quote currency."""
     place_by: TimeOrZero = 0
-    """For an entry: the latest time at which its order may be sent to the venue; 0 means no limit."""
+    """The latest time at which its order may be sent to the venue; 0 means no limit."""
     expires_at: TimeOrZero = 0
     """For an entry: when its unfilled quantity expires; 0 means never."""
     limit_price: DecimalLevel | None = None

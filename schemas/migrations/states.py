@@ -2,6 +2,7 @@
 
 from quorum.schemas.migrations.v0_4 import states as v0_4
 from quorum.schemas.migrations.v0_5 import states as v0_5
+from quorum.schemas.migrations.v0_6 import states as v0_6
 
 
 def lifted_desk(saved: bytes) -> bytes:
@@ -16,4 +17,4 @@ def lifted_book_runner(saved: bytes) -> bytes:
 
 def lifted_exchange(saved: bytes, currency: str) -> bytes:
     """Return the state of a simulated exchange in today's form. `currency` is that of its book."""
-    return v0_5.with_late_trades(saved, currency)
+    return v0_6.without_exits_at_late_prices(v0_5.with_late_trades(saved, currency))

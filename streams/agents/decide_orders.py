@@ -2,6 +2,7 @@
 
     recover    load each book's newest snapshot, and apply the journal since then
     process    pass the fetched records to each book's runner, and send the events that follow
+    read on    if an order is late, process the rest of the journal before it leaves, since that may take it back
     commit     wait until the broker has those events, then publish the books' progress and save snapshots
 
 Recovery needs neither a rebalance hook nor the group's offsets, because each book's `seq` shows whether a record is the
@@ -14,18 +15,21 @@ so no event from before it is sent again.
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import closing
 
 import faust
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import JOURNAL, PARTITIONS
 from quorum.streams.transports.kafka.faust.application import commit_regularly, input_of
 from quorum.streams.transports.kafka.faust.fetching import Fetch
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
+from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
-from quorum.streams.transports.kafka.reading import newest_checkpoint_with_offset, newest_progress
+from quorum.streams.transports.kafka.reading import newest_checkpoint_with_offset, newest_progress, read_partition
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.wire import is_filler
 from quorum.streams.workers.desk import recovery
 from quorum.streams.workers.desk.batches import RecordBatch, join_into_batches
 from quorum.streams.workers.desk.partition import DeskPartition
@@ -67,6 +71,10 @@ def decide_on(partition: DeskPartition, frames: Iterable[JournalFrame]) -> None:
         # A snapshot may already cover these records.
         if batch.last_offset >= partition.next_offset:
             process(partition, batch)
+
+    # An order from before an outage of this desk may follow a signal that the journal has since replaced.
+    if partition.outbox.holds_valid_order:
+        read_on(partition)
 
     # Waiting for the broker only once for the whole fetch lets a desk that is behind catch up.
     commit(partition, sent_before)
@@ -116,17 +124,33 @@ def process(partition: DeskPartition, batch: RecordBatch) -> None:
         # A new book names its Quorum version first, and a kill or a resume needs the executor to know all orders.
         partition.send_software_version_and_resend_unanswered(runner, records)
         events = runner.feed(records)  # all stages run in here, from ingestion to risk and orders
-        for event in events:
-            partition.publisher.send(event)
+        partition.outbox.send(events)
         partition.count_and_log(runner, events)
 
     # An executor may have lost an exit, or be overdue with an order.
     for book in batch.by_book.keys() & partition.runners.keys():
-        for reminder in partition.runners[book].reminders():
-            partition.publisher.send(reminder)
+        partition.outbox.send(partition.runners[book].reminders())
 
     partition.advance_past(batch)
     partition.prepare_progress(seqs_before)
+
+
+def read_on(partition: DeskPartition) -> None:
+    """Process the journal to its present end, or until the late orders that the outbox holds have expired.
+
+    The fetches that bring these records again are skipped.
+    """
+    place = JOURNAL, partition.number
+    _, end_offset = bounds_of(partition.kafka, [place])[place]
+    messages = read_partition(partition.kafka, *place, partition.next_offset or 0, end_offset, known_end=end_offset)
+    with closing(messages):
+        frames = (JournalFrame.of(message) for message in messages if not is_filler(message.key(), message.value()))
+        for batch in join_into_batches(frames):
+            if not partition.outbox.holds_valid_order:
+                return
+            if batch.is_not_from_sequencer:
+                partition.send_to_dead_letters(batch.first)
+            process(partition, batch)
 
 
 def commit(partition: DeskPartition, sent_before: int) -> None:
@@ -136,6 +160,7 @@ def commit(partition: DeskPartition, sent_before: int) -> None:
     the publisher's count of sent events when the fetch began.
     """
     publisher = partition.publisher
+    partition.outbox.release()
     if publisher.sent > sent_before:
         publisher.confirm()
     else:  # most records produce no events, and progress needs no confirmation

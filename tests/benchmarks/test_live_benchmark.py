@@ -54,12 +54,9 @@ def _killed_with(gross_quantity: str) -> Observer:
     return observer
 
 
-def test_a_kill_has_not_ended_while_a_position_is_open() -> None:
-    observer = _killed_with("3")
-    assert kill_times(observer).acted_s < kill_times(observer).flat_s == math.inf
-
-    observer.read(PROGRESS, _event("JournalProcessed", 9, gross_quantity="0"))
-    assert kill_times(observer).flat_s < math.inf
+def test_a_kill_has_acted_once_the_desk_has_passed_it() -> None:
+    times = kill_times(_killed_with("3"))
+    assert times.journaled_s <= times.acted_s < math.inf
 
 
 def test_a_kill_that_had_nothing_to_close_is_no_measurement() -> None:

@@ -446,6 +446,11 @@ class StrategyInputs:
         opened = float(age(0, trade.opened_at) // NS_PER_MIN)
         minutes = max(age(0, instrument.market.priced_at) // NS_PER_MIN - opened, 0.0)
 
+        # A fill may have overtaken the bars of a backlog. Their prices are no gain or loss of that position.
+        sizes = quantity / shares, trade.size
+        if instrument.market.priced_at < trade.opened_at:
+            return Position(side, *sizes, entry_price, float(trade.add_count), opened, 0.0, 0.0, entry_price, 0.0)
+
         # The best price and the count of bars start over with each trade. Of a bar that began before the trade's first
         # fill, only the close counts.
         is_same_trade = (before.side, before.opened) == (side, opened)
@@ -459,7 +464,6 @@ class StrategyInputs:
         peak = best if side * (best - peak) > 0.0 else peak
 
         profit_pct = 100.0 * (side * (bar.close - entry_price) / abs(entry_price)) if entry_price else 0.0
-        sizes = quantity / shares, trade.size
         return Position(
             side, *sizes, entry_price, float(trade.add_count), opened, minutes, profit_pct, peak, bars + 1.0
         )

@@ -78,6 +78,11 @@ class RiskFile:
                 self.state.peak = float(valuation.equity(self._desk))
                 self.state.day_start = self.state.peak
 
+        # Ahead of a backlog of prices, the account would show the present positions at older prices.
+        if self._desk.breakers.watermark:
+            yield from (self._check(each) for each in events if isinstance(each, CheckRequested))
+            return
+
         # A day ends once its late bars are in.
         if type(record) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:
             if self.state.day_end:

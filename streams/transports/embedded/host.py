@@ -27,7 +27,7 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
-from quorum.streams.pace import MAX_URGENT_WAIT_S, TICK_NS, count_at_once
+from quorum.streams.pace import MAX_URGENT_WAIT_S, PRICE_TOPICS, TICK_NS, count_at_once
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.database import PAGE_ROWS
@@ -288,6 +288,8 @@ class EmbeddedRunner(WorkerService):
         self._settings: Book | None = None
         self._uncommitted = Uncommitted()
         self._last_commit_s = 0.0
+        self._backlog_since_ms = 0
+        """The time from which inputs may still wait behind those that were last read; 0 if none do."""
 
         # The newest journal records say where the numbering continues, and which inputs would be duplicates.
         recent_inputs: list[tuple[str, int]] = []
@@ -356,7 +358,8 @@ class EmbeddedRunner(WorkerService):
         """
         # 1. Number the inputs, oldest first.
         may_hold = may_hold and self._clock() < self._next_clock_event_at  # no input may be left behind a clock event
-        inputs, has_backlog = self._read_inputs(HOLD_S if may_hold else 0)
+        inputs = self._read_inputs(HOLD_S if may_hold else 0)
+        has_backlog = self._backlog_since_ms > 0
         now = self._clock()
         records, dead_letters = self._sequence(inputs, now)
 
@@ -400,8 +403,8 @@ class EmbeddedRunner(WorkerService):
         self._sequencer_meter.wrote(self._numbering.seqs, dead_letters)
         self._desk_meter.sent(self._steady_clock())
 
-    def _read_inputs(self, min_query_interval_s: float) -> tuple[list[RawRecord], bool]:
-        """Return the next inputs, oldest first, and whether more may be waiting. The next commit marks them as read.
+    def _read_inputs(self, min_query_interval_s: float) -> list[RawRecord]:
+        """Return the next inputs, oldest first, and note whether more may wait. The next commit marks them as read.
 
         This process's feeds use the inbox. All other inputs are rows in SQLite, including the commands and fills, which
         therefore never wait for the inbox.
@@ -420,15 +423,19 @@ class EmbeddedRunner(WorkerService):
             inputs += map(record_of, self._read_overdue_urgent_rows())
         inputs.sort(key=attrgetter("timestamp_ms"))
 
-        # A full page means that more may wait behind it. A newer command or fill overtakes that.
+        # A full page means that more may wait behind it.
         is_inbox_behind = len(inbox_page) == PAGE_ROWS or len(inbox_records) < len(inbox_page)
-        full_pages = list(compress((inbox_records, stored_records), (is_inbox_behind, self._inputs.is_behind)))
-        if full_pages:
-            waiting_since_ms = min(page[-1].timestamp_ms for page in full_pages)
-            for record in inputs:
-                if record.topic in URGENT_INPUTS and record.timestamp_ms > waiting_since_ms:
-                    record.oldest_overtaken_at = waiting_since_ms * NS_PER_MS
-        return inputs, bool(full_pages)
+        full_pages = compress((inbox_records, stored_records), (is_inbox_behind, self._inputs.is_behind))
+        self._backlog_since_ms = min((page[-1].timestamp_ms for page in full_pages), default=0)
+        return inputs
+
+    def _oldest_overtaken_at(self, record: RawRecord) -> int:
+        """Return the time of the oldest waiting input that a record goes ahead of; 0 if there is none.
+
+        That is so for a command, but also for a text from the other queue, and for the paper account's answers.
+        """
+        is_newer = record.timestamp_ms > self._backlog_since_ms and record.topic not in PRICE_TOPICS
+        return self._backlog_since_ms * NS_PER_MS if is_newer else 0
 
     def _read_overdue_urgent_rows(self) -> list[StoredEvent]:
         """Read the commands and fills behind a backlog in SQLite, once the oldest has waited `MAX_URGENT_WAIT_S`.
@@ -529,7 +536,7 @@ class EmbeddedRunner(WorkerService):
 
             event, reading_books = accepted
             if self._book_name in reading_books:
-                self._numbering.append(event, self._book_name, now, records, raw_input.oldest_overtaken_at)
+                self._numbering.append(event, self._book_name, now, records, self._oldest_overtaken_at(raw_input))
             elif reading_books:
                 dead_letters.append(refusal(raw_input, event.id, f"only the book {self._book_name} runs here", now))
             else:

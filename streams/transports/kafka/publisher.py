@@ -66,7 +66,7 @@ class KafkaPublisher:
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
         self._kafka = kafka
-        self._clock = clock
+        self.clock = clock
         self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
         """The idempotent producer, and a second one without a producer id once an alert or dead letter needs it."""
         self._failure: object = None
@@ -87,7 +87,7 @@ class KafkaPublisher:
         topic = topic_for(event)
         self._last_topic = self._kafka.name(topic)
         partition = _partition_for(event, topic)
-        options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
+        options = {"timestamp": self.clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
         with self._explain_missing_permission():
             produce(self._producer_for(topic), self._last_topic, event, partition, *headers, **options)
         self.sent += 1

@@ -25,6 +25,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.desk.batches import RecordBatch
 from quorum.streams.workers.desk.book_runner import BookRunner
+from quorum.streams.workers.desk.outbox import Outbox
 from quorum.streams.workers.desk.snapshots import Snapshots
 from quorum.streams.workers.desk.standing import state_and_stop_prices_of
 from quorum.streams.workers.desk.valuation import lacks_essential_prices
@@ -61,6 +62,8 @@ class DeskPartition:
         self.kafka = kafka
         self.number = number
         self.publisher = publisher
+        self.outbox = Outbox(publisher)
+        """The way of the books' decisions to the publisher."""
         self.books_with_supplied_settings = {book.name: book for book in books if partition_of(book.name) == number}
         self.runners: dict[str, BookRunner] = {}
         """The running books; empty before the first record."""
@@ -152,8 +155,7 @@ class DeskPartition:
     def repeat_unanswered(self, runner: BookRunner) -> None:
         """Send the requests that a book's executor has not answered again, unless the book has stopped."""
         if runner.failure is None:
-            for request in runner.unanswered:
-                self.publisher.send(request)
+            self.outbox.send(runner.unanswered)
 
     # After a book was fed
 

@@ -106,8 +106,7 @@ def _replay_records(partition: DeskPartition, records: Iterable[Event], offset: 
             # A new book names its Quorum version first, and a kill or a resume needs the executor to know all orders.
             partition.send_software_version_and_resend_unanswered(runner, book_records)
             events = runner.feed(book_records)
-            for event in events:
-                partition.publisher.send(event)
+            partition.outbox.send(events)
         partition.count_and_log(runner, events)
 
         # The book's snapshot may be from a later offset, since all books are replayed from the earliest one.

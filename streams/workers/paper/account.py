@@ -6,8 +6,8 @@ only on journal and orders, never on arrival order, and reprocessing repeats the
 
 An order reaches the venue no earlier than its record's Kafka timestamp: a desk that was down or behind trades at the
 prices since then. But the cancel of an entry counts from an operator's command at the latest, so a book that was paused
-during an outage opens nothing when it comes back. And after a kill or a manual close, which overtake a backlog of
-prices, a live book's market exits fill at the next price in the journal instead of waiting for the backlog.
+during an outage opens nothing when it comes back. If a command or a fill overtakes a backlog of prices, the exchange
+stays at the market's time: it goes through those prices first, and a kill's exits fill at one from after the kill.
 
 A *row* is a market event. An *answer* is what the exchange sends back: a fill, another order event, or funding.
 
@@ -36,7 +36,7 @@ from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command, KillSwitchPulled, TradeRequested
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -54,6 +54,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.gaps import split_at_gap
 from quorum.streams.workers.desk.progress import build_progress_report, role_key
+from quorum.streams.workers.paper.market_time import MarketTime
 from quorum.streams.workers.paper.rebuild import rebuild_exchange
 
 Order = OrderRequested | CancelRequested | ReleaseRequested | CorporateActionApplied
@@ -108,6 +109,7 @@ class PaperState(msgspec.Struct, frozen=True):
     """Whether those checksums are complete."""
     commanded_at: int = 0
     has_own_executor: bool = False
+    market_time: MarketTime = msgspec.field(default_factory=MarketTime)
 
 
 class PaperBook:
@@ -137,10 +139,10 @@ class PaperBook:
         """Offset of the first journal record that was skipped because too many records were waiting."""
         self._settings_answers: dict[int, tuple[int, Event]] = {}
         """The desk's answers to settings changes, by the sequence number of the change."""
-        self.now = 0
-        """Latest journal time seen, in ns."""
+        self.now = 0  # the journal's latest time, in ns
         self._commanded_at = 0
         """Time of an operator's command on which the desk has yet to decide; 0 if there is none."""
+        self._market_time = MarketTime()
         self._desk_seq = 0
         """The last record that the desk has processed, according to its progress report."""
         self._desk_order_count = 0
@@ -362,7 +364,9 @@ class PaperBook:
         record = run[-1]
         if type(record) in MARKET_EVENTS:
             # The exchange may have had the first of them already, from `advance_exchange`.
-            self._buffered_market_events += run[self._market_events_fed_ahead :]
+            rows = run[self._market_events_fed_ahead :]
+            were_overtaken = self._market_time.is_ahead_of_prices(self.now)
+            self._buffered_market_events += self._market_time.redate(rows) if were_overtaken else rows
             self._market_events_fed_ahead = max(self._market_events_fed_ahead - len(run), 0)
         elif type(record) is BookChangeRequested:
             self._feed_buffered_market_events()  # they still fall under the old settings
@@ -401,26 +405,17 @@ class PaperBook:
     def _apply_record(self, record: Event) -> None:
         """Run the exchange up to a record that is not market data. Then charge funding, or check a fill.
 
-        Fills and other order events in the journal are compared with those that the exchange gave. An operator's
-        close frees the exits from waiting for a backlog of prices.
+        Fills and other order events in the journal are compared with those that the exchange gave.
         """
         self._feed_buffered_market_events()
-        self._run_exchange_until(record.observed_at)
+        if not self._market_time.is_ahead_of_prices(record.observed_at):
+            self._run_exchange_until(record.observed_at)
+        self._market_time.follow(record)
 
         if type(record) is FundingSettled:
             self._queue_answers(self.exchange.on_funding(record))
         elif isinstance(record, Answer) and not self._is_traded_by_other_executor:
             self._check_booked_answer(record)
-        elif self._is_live:  # a rehearsal must give the fills of a replay
-            self.exchange.hasten_exits(self._instruments_closed_by(record))
-
-    def _instruments_closed_by(self, record: Event) -> Sequence[str]:
-        """Return the instruments whose positions a record closes, if it is an operator's kill or manual close."""
-        if type(record) is KillSwitchPulled:
-            return self._instrument_ids
-        if type(record) is TradeRequested and record.target == "flat" and not record.needs_confirmation:
-            return [record.instrument]
-        return ()
 
     def _check_booked_answer(self, answer: Answer) -> None:
         """Set `has_diverged` if the journal has a fill or another answer that this exchange did not give.
@@ -645,6 +640,7 @@ class PaperBook:
             ended=sorted(self._orders_with_published_end),
             commanded_at=self._commanded_at,
             has_own_executor=self.has_own_executor,
+            market_time=self._market_time,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._has_all_checksums,
             offsets=self.resume_offsets(next_offsets),
@@ -690,6 +686,7 @@ class PaperBook:
         self.offsets = state.offsets
         self._commanded_at = state.commanded_at
         self.has_own_executor = state.has_own_executor
+        self._market_time = state.market_time
         return True
 
     def rebuild(self, runner: BookRunner, open_orders: Mapping[str, OrderRequested], now: int) -> None:

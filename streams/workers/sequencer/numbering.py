@@ -2,7 +2,8 @@
 
 A book's time comes from its journal. After an outage, the missed records come first, each with the time at which it was
 observed. A `BacklogFound` precedes them, because no position may be opened on old prices. Any other input that is late
-by itself, such as a slow operator's command, is no backlog.
+by itself, such as a slow operator's command, is no backlog. A command or a fill that goes ahead of a backlog also gets
+a `BacklogFound`, since it moves the book's time past prices that are still to come.
 """
 
 from collections.abc import Sequence
@@ -38,6 +39,8 @@ class JournalNumbering:
         """The time of each book's last record."""
         self._backlog_until: dict[str, int] = {}
         """The field `until` of each book's last `BacklogFound`."""
+        self._overtaken_until: dict[str, int] = {}
+        """The same of its last one for an input that has overtaken others."""
         self._command_seqs: dict[str, int] = {}
         """The `seq` of each book's last command, until its next input."""
 
@@ -118,13 +121,12 @@ class JournalNumbering:
         if follows_command and type(event) is not ClockTicked:
             self.end_moment(book, records)
 
-        # An old price, or a book whose time lags far behind, may begin a backlog, in which nothing may be opened.
-        is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
-        # An event that overtakes old prices moves the book's time to the present, although its prices stay old.
-        has_overtaken_old_prices = 0 < oldest_overtaken_at < now - BEHIND_NS
-        has_old_prices = is_old_price or has_overtaken_old_prices
-        if has_old_prices or now - self.last_times.get(book, 0) > BEHIND_NS:
-            self._append_backlog(event, book, now, records, has_old_prices=has_old_prices)
+        # A new book waits for no prices. In any other, one `BacklogFound` covers all that overtakes before its end.
+        is_ahead_of_prices = 0 < oldest_overtaken_at < event.observed_at and book in self.last_times
+        if is_ahead_of_prices and event.observed_at >= self._overtaken_until.get(book, 0):
+            self._append_backlog(event, book, now, records, is_overtaken=True)
+        elif self._begins_backlog(event, book, now):
+            self._append_backlog(event, book, now, records, is_overtaken=False)
 
         records.append(self.next_record(event, book))
 
@@ -132,38 +134,38 @@ class JournalNumbering:
         if isinstance(event, Command) and self.seqs[book] > 1:
             self._command_seqs[book] = self.seqs[book]
 
-    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, has_old_prices: bool) -> None:
-        """Append a `BacklogFound` to `records` if `event` begins a backlog: the desk then opens nothing until `now`.
-
-        That is the case with old prices or after an outage, unless the previous `BacklogFound` covers the event. The
-        settings that create a book have to be its first record. Later ones begin a backlog only with old prices.
-        """
+    def _begins_backlog(self, event: Event, book: str, now: int) -> bool:
+        """Return whether `event` is an old price or follows an outage, and no `BacklogFound` covers it yet."""
         book_time = self.last_times.get(book, 0)  # 0 for a new book
         previous_until = self._backlog_until.get(book, 0)
-        record_time = max(book_time, event.observed_at)
-        is_covered = record_time < previous_until
-        is_exempt = type(event) is BookChangeRequested and not (has_old_prices and book_time)
-        if is_covered or is_exempt:
-            return
+        is_covered = max(book_time, event.observed_at) < previous_until
+        if is_covered or type(event) is BookChangeRequested:  # the settings that create a book must be its first record
+            return False
+        if type(event) in MARKET_EVENTS and now - event.observed_at > BEHIND_NS:
+            return True
 
         # An outage is a long time that neither the journal nor the previous `BacklogFound` covers. A new book has
         # neither, so the age of its first event counts.
         uncovered_since = max(book_time, previous_until) or event.observed_at
-        is_after_outage = now - uncovered_since > BEHIND_NS
-        if not (is_after_outage or has_old_prices):
-            return
+        return now - uncovered_since > BEHIND_NS
 
-        until = max(now, record_time + 1)  # it must cover at least this record
+    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, is_overtaken: bool) -> None:
+        """Append the `BacklogFound` that precedes `event` to `records`: the desk then opens nothing until `now`."""
+        book_time = self.last_times.get(book, 0)
+        until = max(now, book_time + 1, event.observed_at + 1)  # it must cover at least this record
         self._backlog_until[book] = until
+        if is_overtaken:
+            self._overtaken_until[book] = until
+
         since = book_time or event.observed_at  # it must not move the book's time
-        backlog_id = market_id(book, "backlog", until)
         backlog = BacklogFound(
-            id=backlog_id,
+            id=market_id(book, "overtaken" if is_overtaken else "backlog", until),
             key=book,
             occurred_at=since,
             observed_at=since,
             until=until,
             is_planned=self._has_planned_pauses,
+            is_overtaken=is_overtaken,
         )
         records.append(self.next_record(backlog, book))
 

@@ -4,6 +4,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.decisions import (
@@ -11,9 +12,23 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
 )
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from tests.support.agents.answers import expired, filled, vote, wants
-from tests.support.agents.builders import BTC, at, backlog, bar, clock, confirm, make_book, resume, rules, tweet
+from tests.support.agents.builders import (
+    BTC,
+    at,
+    backlog,
+    bar,
+    clock,
+    confirm,
+    kill,
+    make_book,
+    news,
+    resume,
+    rules,
+    target_book,
+    tweet,
+)
 from tests.support.agents.scene import Scene, all_of, only
 from tests.support.agents.trading import (
     fill_all,
@@ -127,7 +142,7 @@ def test_an_entry_must_be_placed_soon_and_expires_only_at_a_collar(limits: dict[
     assert (orders["stop"].expires_at, orders["stop"].place_by) == (0, 0)
 
 
-def test_an_exit_never_expires() -> None:
+def test_an_exit_never_expires_in_a_backtest() -> None:
     scene = risk_scene()
     set_position(scene, "long")
     leaves = orders_in(scene.send(wants(2, "flat")))["exit"]
@@ -147,3 +162,45 @@ def test_an_expired_entry_is_proposed_again() -> None:
     assert targets(answers) == ["long"]
     fill_all(scene, answers)
     assert scene.held(BTC) > 0
+
+
+def test_a_live_exit_on_a_signal_must_be_placed_soon_but_its_second_try_need_not() -> None:
+    scene = risk_scene()
+    scene.desk.is_live = True
+    set_position(scene, "long")
+    first = orders_in(scene.send(wants(2, "flat")))["exit"]
+    assert first.place_by == at(2) + 10 * NS_PER_S
+    assert orders_in(scene.send(replace(expired(first), occurred_at=at(3), observed_at=at(3))))["exit"].place_by == 0
+
+
+def test_a_live_kill_has_no_deadline() -> None:
+    scene = risk_scene()
+    scene.desk.is_live = True
+    set_position(scene, "long")
+    assert orders_in(scene.send(kill(2)))["exit"].place_by == 0
+
+
+# Texts that an outage has missed
+
+
+def restarted_scene(**analysts: Any) -> Scene:
+    """Return a book that reads news, and was down from minute 9 to minute 16, over its question of minute 10."""
+    book = target_book(
+        models=1,
+        strategy={"mode": "advisory"},
+        analysts={"every_min": 10, "deadline_s": 5, "on_news": False, **analysts},
+    )
+    scene = Scene(book)
+    scene.send(clock(0), bar(1, 100.0), news(2, "Bitcoin trades sideways today"), backlog(9, until=16), bar(16, 100.0))
+    return scene
+
+
+@pytest.mark.parametrize("when", ["schedule", "entry"])
+def test_a_restarted_book_asks_once_its_feeds_have_polled_and_its_entry_waits_for_that(when: str) -> None:
+    scene = restarted_scene(**{"when": "entry"} if when == "entry" else {})
+    scene.send(wants(16.1, "long"), news(16.4, "Bitcoin exchange recalls its hardware wallets", number=1), clock(16.5))
+    assert not all_of(VerdictRequested, scene.emitted)
+    questions = all_of(QuestionAsked, scene.send(clock(16.6)))
+    assert questions
+    assert all("recalls" in repr(question) for question in questions)
+    assert not orders_in(scene.emitted)

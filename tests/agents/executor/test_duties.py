@@ -399,3 +399,15 @@ def test_the_default_delay_lets_a_basket_through_a_slow_venue(risk: dict[str, in
         world.driver.work()
         clock.advance(0.01)
     assert (len(engine.fills) == len(markets)) == is_whole, len(engine.fills)
+
+
+def test_an_exit_past_its_place_by_expires_and_the_position_keeps_its_stop() -> None:
+    case = Case()
+    case.stop()
+    case.order()
+    case.run(5)
+    case.exit(place_by=1)
+    case.run(5)
+    assert "OrderExpired" in case.last("exit")
+    assert case.engine.position(BTC) > 0
+    assert [order.placement.order_type for order in case.engine.resting.values()] == ["stop"]

@@ -44,21 +44,28 @@ def fall_behind(rig: Rig, *, is_from_other_process: bool = True) -> None:
 
 
 @pytest.mark.parametrize("is_from_other_process", [True, False])
-def test_a_kill_ends_flat_before_the_backlog_does(rig: Rig, tmp_path: Path, *, is_from_other_process: bool) -> None:
+def test_a_kill_acts_before_the_backlog_ends(rig: Rig, tmp_path: Path, *, is_from_other_process: bool) -> None:
     tick_count = len(rig.entries(TradeTicked)) + BACKLOG_TICKS
     fall_behind(rig, is_from_other_process=is_from_other_process)
     rig.command(KillSwitchPulled, reason="drill")
     for _ in range(3):
         rig.now += NS_PER_S
         rig.host.turn()
-    assert rig.position == 0
+    assert rig.host.trading.desk.running.desk.instruments[BTC].orders.working
     assert len(rig.entries(TradeTicked)) < tick_count
 
     # The book's time has jumped to the kill's, so it must be told that its prices are still old.
     (kill,) = rig.entries(KillSwitchPulled)
-    assert any(found.seq < kill.seq and found.until > kill.observed_at for found in rig.entries(BacklogFound))
+    assert any(found.seq < kill.seq and found.is_overtaken for found in rig.entries(BacklogFound))
     rig.settle()
     assert len(rig.entries(TradeTicked)) == tick_count
+
+    # The paper account fills the exit only at a price from after the kill.
+    assert rig.position != 0
+    rig.now += NS_PER_S
+    rig.send(TradeTicked(**rig.stamp(), key=BTC, price=900.0, size=1e6))
+    rig.settle()
+    assert rig.position == 0
     rig.audit(tmp_path / "run")
 
 

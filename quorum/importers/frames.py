@@ -44,7 +44,8 @@ def checked_bars(table: pa.Table, digest: str, settings: ImportSettings) -> Chec
         batch.told = of_vendor(batch.vendor)
         market_batch(pick(table, batch), batch)
     except ArchiveError as error:
-        raise ArchiveError(f"{NAME}: {error}") from None
+        error.in_file(NAME)
+        raise
     except pa.ArrowException as error:
         raise ArchiveError(f"{NAME}: cannot be read: {error}") from None
 

@@ -157,7 +157,8 @@ def _for_frames(error: ArchiveError) -> ArchiveError:
             remedy = "give it an index of times with their zone"
         case _:
             return error
-    return error.reworded(f"{error.problem}; {remedy}")
+    place = f"{error.facts['path']}: " if "path" in error.facts else ""
+    return error.reworded(f"{place}{error.problem}; {remedy}")
 
 
 def _are_sundays(labels: Labels) -> bool:

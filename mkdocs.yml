@@ -65,6 +65,7 @@ nav:
       - reference/settings.md
       - reference/feeds.md
       - reference/events.md
+      - reference/alerts.md
       - Python:
           - reference/python/research.md
           - reference/python/strategies.md

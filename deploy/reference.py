@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 from pathlib import Path
+from string import Formatter
 from typing import Any, get_args
 
 import msgspec
@@ -20,6 +21,8 @@ from quorum.cli.commands import PANELS, Command, all_commands
 from quorum.connectors.feeds.settings import Kind
 from quorum.display.output import json_text
 from quorum.schemas import fields
+from quorum.schemas.alerts.catalog import ALERTS
+from quorum.schemas.alerts.problems import PROBLEMS
 from quorum.schemas.base import Event
 from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.breakers import BREAKERS
@@ -39,6 +42,7 @@ def documents() -> dict[str, str]:
     book = book_schema(setting_docs())
     return {
         "book.schema.json": json_text(book),
+        "reference/alerts.md": _text(_alerts_page()),
         "reference/commands.md": _text(_commands_page()),
         "reference/events.md": _text(_events_page(events)),
         "reference/feeds.md": _text(_feeds_page()),
@@ -236,6 +240,33 @@ def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
     yield from ("## Parts", "These records are not events themselves. They appear in the fields of the events above.")
     for name, part in parts.items():
         yield from (f"### {name}", part["description"], _fields(part, list(part["properties"])))
+
+
+ALERTS_PAGE = f"""<!-- {GENERATED.format("schemas/alerts/").replace("docstrings", "tables")} -->
+
+# Alert codes
+
+Each `AlertRaised` on the topic `alerts` has a `code` and `facts`. Let your programs read those, because the wording of
+`text` may change in any release. An alert from before release 0.7.0 has no facts.
+
+The `kind` decides which [routes](../monitoring.md#kinds-of-alerts) get an alert. One of the kind `breaker` is sent as
+the trip of its breaker. In each sentence, a name in braces is a fact."""
+
+
+def _alerts_page() -> Iterator[str]:
+    yield ALERTS_PAGE
+    yield "\n".join(
+        f"- `{code}` ({row.severity}, {row.kind or 'other'}): {_template(row.sentence)}" for code, row in ALERTS.items()
+    )
+    yield "## Reasons"
+    yield "A fact such as `reason` is one of these codes, whose own facts the alert or the dead letter has too."
+    yield "\n".join(f"- `{code}`: {_template(clause)}" for code, clause in PROBLEMS.items())
+
+
+def _template(sentence: str) -> str:
+    """Return the template of a sentence as code, without the formats of its facts."""
+    parts = (literal + (f"{{{name}}}" if name else "") for literal, name, _, _ in Formatter().parse(sentence))
+    return f"`` {''.join(parts)} ``"
 
 
 def _topic(topic: Topic) -> str:

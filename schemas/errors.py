@@ -97,11 +97,25 @@ class RefusedError(QuorumError, ValueError):
     escaped, so that it is safe in a terminal, a log and a dead letter.
     """
 
-    def __init__(self, event: str, field: str, reason: str, event_id: str = "") -> None:
+    def __init__(
+        self,
+        event: str,
+        field: str,
+        reason: str,
+        event_id: str = "",
+        *,
+        code: str = "",
+        facts: dict[str, Any] | None = None,
+    ) -> None:
+        """Create the error. `event` is "record" if the type is unknown. `schemas.refusals` lists the codes."""
         self.event, self.field, self.event_id = (_quotable(part, 200) for part in (event, field, event_id))
         self.reason = _quotable(reason, 500)
         where = f"{self.event}.{self.field}" if field else self.event
         super().__init__(f"{where}{f' (id {self.event_id})' if event_id else ''}: {self.reason}")
+        self.code = code or ("unreadable" if event == "record" else "invalid")
+        self.facts = {"event": self.event, "field": self.field}
+        for name, value in (facts or {}).items():
+            self.facts[name] = _quotable(value, 200) if isinstance(value, str) else value
 
 
 def _quotable(text: str, limit: int) -> str:

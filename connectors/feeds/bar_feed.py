@@ -33,6 +33,7 @@ from quorum.connectors.feeds.market_events import bar_of, converted, widening_of
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.trade_feed import MAX_PAGES
 from quorum.connectors.feeds.watchdog import IN_FLIGHT_NS, LULL_NS, InstrumentWatch, try_request
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 
@@ -348,7 +349,7 @@ class BarPublisher:
                 bar := converted(self._sink, f"{self._key}: a bar", seen.candle, convert)
             ):
                 if widening := widening_of(seen.candle, bar):
-                    self._sink.alert(self._key, "info", widening)
+                    self._sink.alert(self._key, widening)
                 self._sink.put(bar)
                 self._watch.on_bar(bar)
                 self._next_ms = bar.occurred_at // NS_PER_MS
@@ -364,12 +365,14 @@ class BarPublisher:
 
     def _report_gap(self, until_ms: int) -> None:
         """Alert, log or only count a gap, depending on how unusual it is for the venue and the instrument."""
-        text = f"{self._key}: the bars from {_utc(self._next_ms)} to {_utc(until_ms)} are missing"
+        start = _utc(self._next_ms)
+        end = _utc(until_ms)
         is_regular = self._in_a_row >= REGULAR_BARS
         if self._traits.gapless and is_regular:
-            self._sink.alert(self._key, "warning", f"{text}: the venue does not return them, so they are left out")
+            self._sink.alert(self._key, Alert("bars_missing", instrument=self._key, start=start, end=end))
         elif self._traits.gapless or is_regular:
-            self._sink.refuse(f"{text}: nothing was traded, or the venue does not return them")
+            missing = f"{self._key}: the bars from {start} to {end} are missing"
+            self._sink.refuse(f"{missing}: nothing was traded, or the venue does not return them")
         else:
             self._sink.skip("no candle")
 

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.ccxt_exchange import Candle
 from quorum.connectors.feeds.protocol import Newest, Since, Sink, SplitFinding, Stream, price_of
+from quorum.schemas.alerts.catalog import Alert, GivenFact, Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.zones import zone_of
 
 ZONE = "America/New_York"
@@ -54,7 +54,6 @@ DOUBT_ENDS = time(15, 30)
 
 It is before the close, so that the book can still trade that day.
 """
-RUNBOOK = "see docs/runbook.md#changed-shares"
 _FOLLOWED: tuple[Literal["split", "dividend"], ...] = ("split", "dividend")
 
 
@@ -177,7 +176,7 @@ class ActionGate:
         self._stocks = {key: _Stock(symbol, key) for symbol, key in keys.items()}
         self.streams: list[Stream] = [(CorporateActionTaken, key) for key in self._stocks]
         self._is_down = False
-        self._reported: set[str] = set()
+        self._reported: set[tuple[object, ...]] = set()
 
     def before(self, sink: Sink, since: Since) -> Sink:
         """Put this gate in front of a new connection's `sink`, and return the sink that the feed must publish to.
@@ -248,8 +247,8 @@ class ActionGate:
     def refuse(self, reason: str, message: str = "") -> None:
         self._sink.refuse(reason, message)
 
-    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
-        self._sink.alert(key, severity, text, is_about_hold=is_about_hold)
+    def alert(self, key: str, alert: Alert) -> None:
+        self._sink.alert(key, alert)
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:
         return self._sink.check_split(key, at)
@@ -287,12 +286,14 @@ class ActionGate:
             new = listed.get(old.id)
             if new and isclose(new.per_share, old.per_share, rel_tol=1e-3):
                 continue
-            change = f"as {new.per_share:g}" if new else "no longer for that day"
             self._report(
                 stock,
-                "critical" if old.action == "split" else "warning",
-                f"the {old.action} of {old.per_share:g} on {local_date(old.occurred_at)} is booked and stays so, but"
-                f" {self._source} now lists it {change}; {RUNBOOK}",
+                "split_revised" if old.action == "split" else "dividend_revised",
+                action=old.action,
+                per_share=old.per_share,
+                day=str(local_date(old.occurred_at)),
+                source=self._source,
+                reason=Problem("listed_otherwise", new_per_share=new.per_share) if new else Problem("no_longer_listed"),
             )
             stock.listed = [each for each in stock.listed if new or not _is_moved(old, each)]
 
@@ -301,16 +302,18 @@ class ActionGate:
         today = local_date(self.now())
         for each in listed:
             if each.symbol == stock.symbol and each.kind not in _FOLLOWED:
-                text = f"a book follows only splits and cash dividends, not the {each.kind} on {each.ex_date}"
                 if each.ex_date > today:
-                    self._report(stock, "warning", f"{text}; close the position before that day")
+                    self._report(stock, "unfollowed_action_announced", action=each.kind, day=str(each.ex_date))
                 elif each.ex_date >= local_date(stock.priced_at or self.now()) - timedelta(days=1):
-                    self._report(stock, "critical", f"{text}; if it holds a position, {RUNBOOK}")
+                    self._report(stock, "unfollowed_action_due", action=each.kind, day=str(each.ex_date))
 
-    def _report(self, stock: _Stock, severity: Severity, problem: str, *, is_about_hold: bool = False) -> None:
-        if (text := f"{stock.key}: {problem}") not in self._reported:
-            self._reported.add(text)
-            self.alert(stock.key, severity, text, is_about_hold=is_about_hold)
+    def _report(self, stock: _Stock, code: str, /, **facts: GivenFact) -> None:
+        """Raise an alert about a stock, unless one with the same code and facts was raised before."""
+        alert = Alert(code, instrument=stock.key, **facts)
+        identity = code, *alert.facts.values()
+        if identity not in self._reported:
+            self._reported.add(identity)
+            self.alert(stock.key, alert)
 
     # Publishing
 
@@ -336,7 +339,7 @@ class ActionGate:
         day = local_date(first.occurred_at - 1)
         now = self.now()
         if self._looks_like_split(stock, first):
-            move = f"the price went from {stock.price:g} to {price_of(first):g} on {day} as at a split"
+            move: dict[str, GivenFact] = {"last_price": stock.price, "price": price_of(first), "day": str(day)}
             finding = self.check_split(stock.key, first.occurred_at)
             if finding is None:
                 return False
@@ -347,13 +350,12 @@ class ActionGate:
                 self._hold(stock, move)
                 return False
             if not stock.doubted_at:
-                self._report(stock, "warning", f"{move}, but there was none; it counts as a real move")
+                self._report(stock, "split_ruled_out", **move)
 
         if stock.doubted_at:
-            self._report(stock, "info", f"its prices of {day} are no longer held back", is_about_hold=True)
+            self._report(stock, "prices_released", day=str(day))
         if stock.listed_at < _at(day) - NS_PER_DAY:
-            text = f"{self._source} does not answer requests for corporate actions on {local_date(now)}"
-            self._report(stock, "warning", f"{text}; prices go on, and a dividend may be booked late")
+            self._report(stock, "actions_unavailable", source=self._source, day=str(local_date(now)))
         stock.doubted_at = 0
         stock.checked_until = _next_midnight(first.occurred_at - 1)
         return True
@@ -371,17 +373,14 @@ class ActionGate:
         is_usual_ratio = any(abs(jump / each - 1) < NEAR for each in USUAL_RATIOS)
         return (jump > NO_MARKET_MOVE or is_usual_ratio) and now < _at(day, DOUBT_ENDS)
 
-    def _hold(self, stock: _Stock, move: str) -> None:
+    def _hold(self, stock: _Stock, move: dict[str, GivenFact]) -> None:
         """Raise one alert that a stock's prices are held back, and schedule an early retry of the source's list."""
         if not stock.doubted_at:
-            why = "does not answer" if self._is_down else "lists none"
-            limit = "for a day" if self._is_down else f"until {DOUBT_ENDS:%H:%M} in New York"
-            text = (
-                f"{move}, but {self._source} {why}; its prices are held back, at most {limit}, unless the broker's"
-                f" share count rules a split out. If you know that there was none, run `quorum control resume`;"
-                f" {RUNBOOK}"
-            )
-            self._report(stock, "critical", text, is_about_hold=True)
+            if self._is_down:
+                reason = Problem("action_source_down", source=self._source)
+            else:
+                reason = Problem("split_not_listed", source=self._source, until=f"{DOUBT_ENDS:%H:%M}")
+            self._report(stock, "prices_held", reason=reason, **move)
             stock.doubted_at = self.now()
         stock.ask_at = min(stock.ask_at, self.now() + RETRY_NS)
 

@@ -146,7 +146,7 @@ class CcxtFeed:
                 if continues or now < final_at or await venue_time(venue, now) < final_at:
                     rows = rows[:-1]
                 if bars := [bar_of(row, each.id, bar_ns, now) for row in rows[-count:]]:
-                    warnings += filter(None, map(widening_of, rows[-count:], bars))
+                    warnings += (alert.text for alert in map(widening_of, rows[-count:], bars) if alert)
                     end = max([bars[-1].occurred_at, *(x.occurred_at for x in made if x.action == "split")])
                     found[each.id] = FetchedPast(
                         bars, None if actions is None else [x for x in made if x.occurred_at <= end]

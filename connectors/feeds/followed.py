@@ -32,10 +32,10 @@ from quorum.connectors.sources.edgar import Company, Edgar, company_in
 from quorum.connectors.sources.news import SOURCES, Gdelt, NewsSource, open_news
 from quorum.connectors.sources.service import FetchedEvents, hurried
 from quorum.runtime.background import in_background
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.texts import PATIENCE_S, poll_patience_s
 from quorum.schemas.errors import FeedError, SecretError
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.texts import NewsPublished
 
 GDELT_REQUESTS = 3
@@ -220,16 +220,16 @@ class Followed:
             if failure:
                 sink.refuse(failure)
             if self._failures[source] == FAILURES_BEFORE_ALERT:
-                self._alert(sink, source, "warning", missing_in_words(source, failure))
+                self._alert(sink, source, failure_alert(source, failure))
             elif not failure and earlier >= FAILURES_BEFORE_ALERT:
-                self._alert(sink, source, "info", f"the source {source} works again")
+                self._alert(sink, source, Alert("source_recovered", source=source))
 
-    def _alert(self, sink: Sink, source: str, severity: Severity, text: str) -> None:
+    def _alert(self, sink: Sink, source: str, alert: Alert) -> None:
         for feed in (each for each in self._feeds if each.source == source):
-            sink.alert(feed.instrument, severity, text)
+            sink.alert(feed.instrument, alert)
 
 
-def missing_in_words(source: str, failure: str) -> str:
-    """Return what questions may lack because a source has failed."""
+def failure_alert(source: str, failure: str) -> Alert:
+    """Return the alert that says what questions may lack because a source has failed."""
     what = {"edgar": "filings and statements", "earnings": "the next earnings", "sector": "the sector"}
-    return f"{what.get(source, 'news')} may be missing, because {failure}"
+    return Alert("source_failing", source=source, texts=what.get(source, "news"), error=failure)

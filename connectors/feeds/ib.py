@@ -21,6 +21,7 @@ from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import IbFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch, Watchdog, try_request
 from quorum.connectors.ib_contracts import priced_contract
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
@@ -63,7 +64,7 @@ class InteractiveBrokers:
         """Publish events until canceled. Raises FeedError if the connection is lost."""
         while self._unfollowed:
             key, why = self._unfollowed.popitem()
-            sink.alert(key, "warning", f"{key}: no splits or dividends are fetched, because {why}")
+            sink.alert(key, Alert("actions_not_fetched", instrument=key, reason=why))
         ib = self._api.IB()
         sink = self._gate.before(sink, since)
         disconnected = asyncio.Event()
@@ -88,10 +89,10 @@ class InteractiveBrokers:
         except (OSError, TimeoutError) as error:
             raise FeedError(f"cannot connect to TWS or IB Gateway at {where}: {error}") from None
         if all(contract is None for contract in known):
-            raise FeedError(_unknown(", ".join(contracts)))
+            raise FeedError(Alert("contract_unknown", instrument=", ".join(contracts)).text)
         for key, contract in zip(list(contracts), known, strict=True):
             if contract is None:  # every future expires, and the other contracts' stops still need their prices
-                sink.alert(key, "critical", _unknown(key))
+                sink.alert(key, Alert("contract_unknown", instrument=key))
                 del contracts[key]
             elif contract.secType == "CFD":
                 details, *_ = await ib.reqContractDetailsAsync(contract)
@@ -126,11 +127,7 @@ class InteractiveBrokers:
         yield self._watchdog.run(sink)
 
 
-def _unknown(keys: str) -> str:
-    return f"IB finds no contract, or several, for {keys}; check `contracts`, and whether a future has expired"
-
-
-def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
+def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, Problem]]:
     """Return the stocks' keys by Yahoo's ticker, and by key why Yahoo cannot be asked about the other stocks."""
     keys = {}
     reasons = {}
@@ -138,9 +135,9 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
         if contract.type != "stock":
             continue
         if contract.currency != "USD" or contract.exchange not in US_EXCHANGES:
-            reasons[key] = "it is not a US stock; list them as docs/markets.md shows"
+            reasons[key] = Problem("not_a_us_stock")
         elif not find_spec("yfinance"):
-            reasons[key] = not_installed("yfinance")
+            reasons[key] = Problem("package_missing", error=not_installed("yfinance"))
         else:
             keys[contract.symbol.replace(" ", "-")] = key  # BRK B is BRK-B
     return keys, reasons

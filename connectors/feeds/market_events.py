@@ -7,6 +7,7 @@ from typing import Any
 from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.protocol import Sink
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked, depth_of, widened_range
 from quorum.schemas.fields import INT64_MAX
@@ -68,15 +69,13 @@ def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarCl
     return BarClosed(**envelope, interval_ns=interval_ns, **prices, volume=float(named.get("volume") or 0))
 
 
-def widening_of(candle: Sequence[Any], bar: BarClosed) -> str:
-    """Return a sentence that names a bar if its range is wider than that of its candle, and else an empty string."""
+def widening_of(candle: Sequence[Any], bar: BarClosed) -> Alert | None:
+    """Return an alert that names a bar if its range is wider than that of its candle."""
     high, low = map(float, candle[2:4])
     if not (bar.high > high or bar.low < low):
-        return ""
-    return (
-        f"{bar.key}: the bar of {utc(bar.occurred_at - bar.interval_ns)} opens at {bar.open} and closes at {bar.close},"
-        f" so its range of {low} to {high} was widened"
-    )
+        return None
+    start = utc(bar.occurred_at - bar.interval_ns)
+    return Alert("bar_widened", instrument=bar.key, start=start, open=bar.open, close=bar.close, low=low, high=high)
 
 
 def _envelope(key: str, kind: str, number: int, at: int, now: int) -> Fields:

@@ -8,9 +8,9 @@ make duplicates recognizable.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 REMEMBERED_IDS = 100_000
@@ -83,10 +83,10 @@ class Sink(Protocol):
         `reason` is the feed's own sentence; `message` is what the source sent.
         """
 
-    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
+    def alert(self, key: str, alert: Alert) -> None:
         """Log a change in the health of an instrument's data, and tell the operators of the books that trade it.
 
-        An alert that `is_about_hold` says that the instrument's prices are held back or, as an `info`, flow again.
+        An alert of the kind `stale-data` says that its prices are held back or, as an `info`, flow again.
         """
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:

@@ -12,6 +12,7 @@ import ccxt
 
 from quorum.connectors.feeds.ccxt_exchange import asked_wait_s
 from quorum.connectors.feeds.protocol import Sink
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
@@ -85,14 +86,18 @@ class StreamWatch:
         is_dead = 0 < self._stale_ns <= now - self.heard_at and (is_failing or 0 < self.missed_at <= now - IN_FLIGHT_NS)
         if is_dead:
             if not self._troubled_at:
-                why = "and requests for them fail" if is_failing else "although the market has moved"
-                action = "reconnects" if self.is_subscribed else "keeps asking"
-                text = f"{self.name} have been silent for {(now - self.heard_at) // NS_PER_S:,} s, {why}"
-                self._sink.alert(self._key, "warning", f"{text}; the feed {action}")
+                alert = Alert(
+                    "stream_silent",
+                    stream=self.name,
+                    silent_s=(now - self.heard_at) // NS_PER_S,
+                    reason=Problem("requests_fail" if is_failing else "market_has_moved"),
+                    remedy=Problem("reconnects" if self.is_subscribed else "keeps_asking"),
+                )
+                self._sink.alert(self._key, alert)
             self._troubled_at = now
         elif 0 < self._troubled_at < self.heard_at - self._stale_ns // 2:  # a dead stream may still send a snapshot
             self._troubled_at = 0
-            self._sink.alert(self._key, "info", f"{self.name} arrive again")
+            self._sink.alert(self._key, Alert("stream_recovered", stream=self.name))
         return is_dead
 
 

@@ -21,7 +21,7 @@ from quorum.connectors.feeds.settings import X_USD_PER_POST, XFeed
 from quorum.connectors.feeds.spending import FeedSpending
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
 from quorum.connectors.keys import key_for
-from quorum.display.output import dollars
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.errors import FeedError
@@ -87,13 +87,13 @@ class X(HttpFeed):
             return
         cap = self._settings.per_day_usd
         if cap is None:
-            text = f"the budget of feed {self.name} is not stated, so it reads nothing; give it a per_day_usd"
+            alert = Alert("feed_budget_unstated", feed=self.name)
         else:
-            text = f"the budget of feed {self.name} per day ({dollars(cap)}) is used up; it waits for 00:00 UTC"
+            alert = Alert("feed_budget_used_up", feed=self.name, cap_usd=cap.normalize())
         if self._alerted_day != now // NS_PER_DAY:
             self._alerted_day = now // NS_PER_DAY
-            sink.alert(ALL_BOOKS, "critical", text)
-        raise FeedError(text, (NS_PER_DAY - now % NS_PER_DAY) / NS_PER_S)
+            sink.alert(ALL_BOOKS, alert)
+        raise FeedError(alert.text, (NS_PER_DAY - now % NS_PER_DAY) / NS_PER_S)
 
     def wait_s(self, failure: Failure) -> float:
         """Count a failure, and return the wait that X documents for so many in a row."""

@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from quorum.display.output import dollars
 from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, THREE_WAYS, Allowance
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
@@ -70,17 +71,18 @@ class CapAlert(NamedTuple):
     lacks_consent: bool = False
     """True if the model is refused because the user has neither written a cap for it nor said yes."""
 
-    @property
-    def text(self) -> str:
-        """The alert in one sentence."""
+    def coded(self) -> Alert:
+        """Return the alert for the operators."""
         if self.lacks_consent:
-            return f"the budget of model {self.model!r} is not stated, so it is not asked; to pay for it, {THREE_WAYS}"
-        what = f"the budget of {_cap_name(self.model, self.span)} ({dollars(self.cap_usd)})"
+            return Alert("budget_unstated", model=self.model)
         if self.span == "call":
-            return f"{what} stopped a call"
-        if self.reached:
-            return f"{what} is used up: {dollars(self.spent_usd)} spent, and further calls are refused"
-        return f"{what} is more than 80 % used: {dollars(self.spent_usd)} spent"
+            code = "budget_stopped_call"
+        else:
+            code = "budget_used_up" if self.reached else "budget_nearly_used"
+        scope = Problem("one_model", model=self.model) if self.model else Problem("all_models")
+        return Alert(
+            code, scope=scope, span=self.span, cap_usd=self.cap_usd.normalize(), spent_usd=self.spent_usd.normalize()
+        )
 
 
 class CapSpent(NamedTuple):

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import cast
 
 from quorum.agents.desk import Desk
-from quorum.connectors.feeds.followed import SourcePoller, missing_in_words
+from quorum.connectors.feeds.followed import SourcePoller, failure_alert
 from quorum.connectors.feeds.from_instruments import covers, followed_sources
 from quorum.connectors.sources.edgar import IDENTITY
 from quorum.display.console import staged_progress
@@ -29,7 +29,7 @@ def take_followed(session: AskSession, instruments: Collection[str], archive: Pa
         store_polled(feed, [each for each in events if not session.journaled(each.id)], archive)
     for kind in SeriesPublished, NewsPublished:
         session.take(each for each in polled.events if isinstance(each, kind))
-    return [*(missing_in_words(*each) for each in polled.failures.items()), *_not_followed(book, instruments)]
+    return [*(failure_alert(*each).text for each in polled.failures.items()), *_not_followed(book, instruments)]
 
 
 def _statements_known_until(session: AskSession) -> dict[str, int]:

@@ -1,7 +1,7 @@
 """Every alert as a code and its facts. Programs read those; the sentence is made from them, for people alone.
 
 To add an alert, add a row to the table of its subject, and raise it by its code: `desk.alert("paused", operator=…)` in
-the desk, and `catalog.alert_fields` elsewhere. A fact that has one of several causes is a `Problem`, with a code and
+the desk, and `catalog.Alert` elsewhere. A fact that has one of several causes is a `Problem`, with a code and
 facts of its own.
 
     rows      what a row has

@@ -37,12 +37,27 @@ class Problem:
         return f"Problem({self.code!r}, {self.facts})"
 
 
+class Alert:
+    """A code of the table `ALERTS` and its facts, with all that follows from them."""
+
+    __slots__ = "code", "facts", "kind", "severity", "text"
+
+    def __init__(self, code: str, /, **facts: GivenFact) -> None:
+        row = ALERTS[code]
+        self.code = code
+        self.facts = stored_facts(facts)
+        self.severity = row.severity
+        self.kind = row.kind
+        self.text = sentence_of(row.sentence, self.facts)[:MAX_NOTE_CHARS]
+
+    def fields(self) -> dict[str, Any]:
+        """Return the fields of the event `AlertRaised`, apart from those of every event."""
+        return {"code": self.code, "facts": self.facts, "severity": self.severity, "kind": self.kind, "text": self.text}
+
+
 def alert_fields(code: str, /, **facts: GivenFact) -> dict[str, Any]:
-    """Return the fields of the `AlertRaised` with this code and these facts, apart from those of every event."""
-    row = ALERTS[code]
-    stored = stored_facts(facts)
-    text = sentence_of(row.sentence, stored)[:MAX_NOTE_CHARS]
-    return {"code": code, "facts": stored, "severity": row.severity, "kind": row.kind, "text": text}
+    """Return the fields of an `AlertRaised`, for code that emits the event at once."""
+    return Alert(code, **facts).fields()
 
 
 def stored_facts(facts: Mapping[str, GivenFact]) -> dict[str, Fact]:

@@ -132,4 +132,51 @@ PROBLEMS: dict[str, str] = {
     "lost_to_incumbent": "since its best, it has lost {outcomes:.0f} outcomes to the incumbent",
     "silent_in_a_row": "it gave no answer in the last {rounds} rounds",
     "often_silent": "it gave no answer in too many of the recent rounds",
+    # Feeds and budgets
+    "requests_fail": "and requests for them fail",
+    "market_has_moved": "although the market has moved",
+    "reconnects": "reconnects",
+    "keeps_asking": "keeps asking",
+    "not_a_us_stock": "it is not a US stock; list them as docs/markets.md shows",
+    "package_missing": "{error}",
+    "listed_otherwise": "as {new_per_share:g}",
+    "no_longer_listed": "no longer for that day",
+    "action_source_down": "{source} does not answer; its prices are held back, at most for a day",
+    "split_not_listed": "{source} lists none; its prices are held back, at most until {until} in New York",
+    "one_model": "model '{model}'",
+    "all_models": "all models",
+    # What to do after the deletion of unread records
+    "compare_with_venue": (
+        "Compare the book's positions and orders with the venue's, and have missing fills written again"
+        " (docs/runbook.md#deleted-inputs)"
+    ),
+    "check_status": "Check the book's positions and orders in `quorum status` (docs/runbook.md#deleted-inputs)",
+    "repeat_commands": (
+        "Repeat every command that was not confirmed, above all a kill or a pause (docs/runbook.md#deleted-inputs)"
+    ),
+    "check_positions": (
+        "Check the positions, because the strategy may have asked for an exit or a halt"
+        " (docs/runbook.md#deleted-inputs)"
+    ),
+    "send_targets_again": "Send the present targets again (docs/runbook.md#deleted-inputs)",
+    # Records that the sequencer refuses. Each clause follows the name of a field.
+    "id_repeated": "is a duplicate of an event taken before",
+    "id_taken": "is that of another event taken before",
+    "id_reserved": "must not begin with {prefix}",
+    "other_topic": "belongs on topic {topic}",
+    "not_on_paper": "{book} does not trade on paper, so it reads only fills",
+    "written_late": "is stale: written {late_s:,.0f} s after it was observed",
+    "tick_overtaken": "is stale: {late_s:,.0f} s before the newest tick",
+    "in_the_future": "lies in the future",
+    "negative_price": "is not a price: only a future on paper may be below zero",
+    "other_deployment": "is another cluster or namespace than this one",
+    "no_such_book": "there is no book {book}",
+    "book_retired": "{book} has been retired",
+    "targets_not_taken": "{book} takes no other program's targets; set `strategy.rule: external`",
+    "too_many_answers": "{book} gets over {per_s} answers a second; send one for each bar",
+    "settings_invalid": "no book can run with them: {error}",
+    "settings_of_other_book": "are those of {other_book}, not of {book}",
+    "same_close_live": "only a backtest can trade at `same_close`; set execution.at to `close`",
+    "limits_unstated": "{error}; null turns a limit off",
+    "account_shared": "{error}",
 }

@@ -1,7 +1,7 @@
 """Events for operators: alerts, failures, snapshots, progress and refused records."""
 
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -9,6 +9,8 @@ from quorum.schemas.base import Event, Record, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import NoticeKind, Severity
 from quorum.schemas.fields import FEW, Amount, Blob, Count, Fact, Label, Name, Note, Text, TimeOrZero
+
+RefusalCode = Literal["duplicate", "conflict", "stale", "unknown_key", "wrong_topic", "unreadable", "invalid"]
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
@@ -169,7 +171,12 @@ class RecordRefused(Event, frozen=True, kw_only=True):
     position: Name
     """Where the record came from, as `topic/partition/offset` or `file:line`."""
     reason: Note
-    """Why the record was refused."""
+    """Why the record was refused, for people. The wording may change, so programs read `code` and `facts`."""
+    code: RefusalCode | None = None
+    """The kind of fault; null if an earlier release wrote the letter. A `duplicate` was accepted before, so nothing is
+    lost. A `conflict` has the id of another event."""
+    facts: dict[Name, Fact] = msgspec.field(default_factory=dict)
+    """The `event` type and its `field` that was refused, where they are known, and the values that `reason` names."""
 
 
 def failure_of(book: str, error: StoppedError, now: int) -> ProcessingFailed:

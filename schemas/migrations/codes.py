@@ -5,14 +5,17 @@ The stored event stays as it is, so that its log keeps its hash. Whoever acts on
 
 import msgspec
 
-from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.migrations.v0_6.alerts import alert_code
+from quorum.schemas.migrations.v0_6.refusals import refusal_code
 
 _ADDED_FIELDS = frozenset({"code", "facts"})
 
 
-def code_of(event: AlertRaised) -> str:
+def code_of(event: AlertRaised | RecordRefused) -> str:
     """Return an event's code, whichever release stored it."""
+    if isinstance(event, RecordRefused):
+        return event.code or refusal_code(event.reason)
     return event.code or alert_code(event.text, is_from_desk=bool(event.cause), is_refusal=bool(event.refuses))
 
 

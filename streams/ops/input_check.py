@@ -26,7 +26,8 @@ from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import DUPLICATE
 from quorum.schemas.topics import BOOKS, DEAD_LETTERS, TOPIC_OF, TOPICS, identity
 from quorum.streams.event_log import BookLog
 from quorum.streams.pace import BEHIND_NS
@@ -135,7 +136,7 @@ class _InputCheck:
             topic, _, _ = letter.position.partition("/")
             if topic in ONE_BOOK_TOPICS:  # market data and texts are not checked, so they need no excuse
                 self._refused_positions.add(letter.position)
-                if reason_class(letter.reason) != DUPLICATE:
+                if code_of(letter) != DUPLICATE:
                     self._refused_digests.add(sha256(letter.payload).digest())
 
     def add(self, record: RawRecord) -> None:
@@ -189,7 +190,7 @@ class _InputCheck:
         ]
         self._intake.set_books(settings_so_far[-1:])
         outcome = self._intake.accept(record, record.timestamp_ms * NS_PER_MS)
-        return reason_class(outcome.reason) if isinstance(outcome, RecordRefused) else ""
+        return code_of(outcome) if isinstance(outcome, RecordRefused) else ""
 
     def result(self, next_offsets: Mapping[_PartitionId, int]) -> Unjournaled:
         """Return the absent inputs, divided into those that are surely missing and those that cannot be judged.

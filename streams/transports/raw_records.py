@@ -1,12 +1,14 @@
 """Records that are not decoded in full: inputs, the dead letters of refused ones, and the heads of journal records."""
 
 from contextlib import suppress
+from typing import cast
 
 import msgspec
 
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.codec import UNREADABLE, checksum_of, decode_trusted, encode
-from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.operations import RecordRefused, RefusalCode
 from quorum.schemas.topics import FILLS, TOPIC_OF
 
 MAX_PAYLOAD_BYTES = 500_000
@@ -43,20 +45,29 @@ def local_record(topic: str, event: Event, partition: int, now: int) -> RawRecor
     return RawRecord(topic, partition, now, now // NS_PER_MS, encode(event))
 
 
-def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused:
+def dead_letter(record: RawRecord, error: RefusedError, now: int) -> RecordRefused:
     """Return the dead letter of a refused input record.
 
     The same record and reason give the same letter, except for its time, so a repeat after a restart is recognized.
     """
+    reason = str(error)
     return RecordRefused(
         id=derived_id(record.location, reason, 0),
-        key=key[:100] or record.topic,
+        key=error.event_id[:100] or record.topic,
         occurred_at=now,
         observed_at=now,
         payload=(record.value or b"")[:MAX_PAYLOAD_BYTES],
         position=record.location,
         reason=reason[:500],
+        code=cast("RefusalCode", error.code),
+        facts=error.facts,
     )
+
+
+def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused:
+    """Return the dead letter of a record that is refused without an error."""
+    letter = dead_letter(record, RefusedError("record", "", reason, key), now)
+    return msgspec.structs.replace(letter, reason=reason, code=None, facts={})
 
 
 class RecordHead(msgspec.Struct, gc=False):

@@ -23,6 +23,7 @@ from quorum.connectors.store.protocol import FolderStore
 from quorum.lake.archiving import archiver, segments
 from quorum.lake.archiving.lake_group import ensure_group_name
 from quorum.lake.format.chain_elements import SegmentManifest
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.control import TradeConfirmed
@@ -83,7 +84,9 @@ def test_two_workers_and_a_kill_lose_nothing_and_repeat_only_the_send_in_flight(
     kafka: Kafka, http: HttpReceiver, tmp_path: Path
 ) -> None:
     routes = write_routes(tmp_path, heartbeat_env="QUORUM_ALERT_BEAT")
-    alerts = [alert_of("btc", f"{n}", time.time_ns(), "warning", f"number {n}") for n in range(6)]
+    alerts = [
+        alert_of("btc", f"{n}", time.time_ns(), Alert("strategy_warned", warning=f"number {n}")) for n in range(6)
+    ]
 
     def recorded() -> int:
         return sum(

@@ -221,5 +221,5 @@ def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: 
         export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
-    assert "is a duplicate" in letter.reason
+    assert letter.code == "duplicate"
     assert session.count_types(tmp_path / "run")["BarClosed"] == 101

@@ -11,7 +11,7 @@ from confluent_kafka import Message, Producer
 
 from quorum.schemas.codec import decode, decode_trusted
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.refusals import DUPLICATE
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, PARTITIONS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.reading import read_partition
@@ -76,5 +76,5 @@ def test_events_of_the_example_producer_enter_the_journal_once(
         decode(message.value() or b"").id for message in sent
     ]
     (letter,) = letters(kafka)
-    assert reason_class(letter.reason) == DUPLICATE
+    assert letter.code == DUPLICATE
     assert letter.payload == sent[0].value()

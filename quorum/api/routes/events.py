@@ -20,7 +20,8 @@ from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import DUPLICATE
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
@@ -137,7 +138,7 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
         raise _lacks(caller, scope)
     accepted = intake.accept(RawRecord(topic, 0, 0, now // NS_PER_MS, value, event), now)
     if isinstance(accepted, RecordRefused):
-        if reason_class(accepted.reason) == DUPLICATE:
+        if code_of(accepted) == DUPLICATE:
             return event, set()
         raise QuorumError(accepted.reason)
     readers = [book for book in books if book.name in accepted[1]]

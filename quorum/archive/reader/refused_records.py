@@ -20,7 +20,8 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import UNREADABLE, decode, plain_json
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.refusals import UNKNOWN_KEY, distinct_letters, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import UNKNOWN_KEY, distinct_letters
 
 LATE_NS = NS_PER_DAY
 """Dead letters are searched from this long before the requested time span to this long after it."""
@@ -90,7 +91,7 @@ def _events(files: Sequence[SourceFile]) -> Iterator[Event]:
 
 def _refused(letter: RecordRefused) -> Refused | None:
     """Parse a dead letter. Return None if it does not refer to a record of a topic, or if that record is valid."""
-    reason = reason_class(letter.reason)
+    reason = code_of(letter)
     place = letter.position.split("/")
     if reason == UNKNOWN_KEY or len(place) != 3 or not (place[1] + place[2]).isdecimal():  # noqa: PLR2004
         return None

@@ -48,12 +48,13 @@ def letters(
 
 
 def _list(newest: int, *, duplicates: bool) -> None:
-    from quorum.schemas.refusals import DUPLICATE, reason_class
+    from quorum.schemas.migrations.codes import code_of
+    from quorum.schemas.refusals import DUPLICATE
 
     listed: list[RecordRefused] = []
     left_out = 0
     for letter in _newest_first():
-        if reason_class(letter.reason) == DUPLICATE and not duplicates:
+        if code_of(letter) == DUPLICATE and not duplicates:
             left_out += 1
             continue
         listed.append(letter)

@@ -77,7 +77,34 @@ _REFUSAL_CODES = {
     "the targets .* were ignored": "targets_refused",
     r"\S+: corrected bars must be daily": "revision_refused",
 }
-_WORKER_CODES: dict[str, str] = {}
+_WORKER_CODES = {
+    "the budget of feed .* is not stated": "feed_budget_unstated",
+    "the budget of feed ": "feed_budget_used_up",
+    "the budget of .* is not stated": "budget_unstated",
+    "the budget of .* stopped a call": "budget_stopped_call",
+    "the budget of .* is used up": "budget_used_up",
+    "the budget of ": "budget_nearly_used",
+    r"calls to \S+ are paused: ": "calls_paused",
+    "the model behind ": "model_changed",
+    "a fill was not booked: ": "fill_refused",
+    "a paper fill was not booked: ": "paper_fill_refused",
+    "settings were not applied: ": "settings_refused",
+    "topic fills has lost records": "fills_lost",
+    "topic control has lost records": "commands_lost",
+    "records of topic .* The book goes on without them": "inputs_deleted",
+    "records of topic ": "vital_inputs_deleted",
+    "the book has started again": "crashed",
+    "old events stay on this disk": "archiving_failed",
+    r"\S+: the executor has not ended": "order_stalled",
+    r"\S+: the executor has not answered": "cancel_stalled",
+    r"the feed \S+ fails": "feed_failing",
+    r"the feed \S+ works again, and": "history_received",
+    r"the feed \S+ works again": "feed_recovered",
+    "the book waits for its history": "history_awaited",
+    "the book warms up on live bars": "history_unavailable",
+    r"\S+: the price went .* its prices are held back": "prices_held",
+    r"\S+: its prices of \S+ are no longer held back": "prices_released",
+}
 """A worker's sentence may quote outside text, but never at its start."""
 
 

@@ -11,10 +11,10 @@ from logging import getLogger
 
 from quorum.display.output import printable
 from quorum.lake.format.embedded import StoredEvent
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_DAY, derived_event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
@@ -147,12 +147,12 @@ class EmbeddedArchiver(WorkerService):
         """Log a failure to archive, and raise an alert at most once a day."""
         now = self._clock()
         book = self._log.book
-        text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
-        log.warning(text)
+        alert = Alert("archiving_failed", error=printable(str(error)))
+        log.warning(alert.text)
 
         # If the log itself cannot be written, neither can this alert. A watchdog service reports that instead.
         day = now // NS_PER_DAY
         if day != self._last_alert_day and not self._store.failure:
-            alert = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, severity="warning", text=text)
-            self._log.publisher(self._clock).publish([alert])
+            event = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, **alert.fields())
+            self._log.publisher(self._clock).publish([event])
             self._last_alert_day = day

@@ -1,22 +1,17 @@
 """Turns the events on `alerts` and `risk-decisions` into notices."""
 
-import re
 from typing import Any
 
+from quorum.schemas.alerts.catalog import ALERTS
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.schemas.migrations.codes import code_of
 from quorum.streams.ops.book_view import describe_trade
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 
-_KIND_BY_TEXT: dict[str, NoticeKind] = {
-    "the budget of ": "budget",
-    r"calls to \S+ are paused: ": "model",
-    "a fill was not booked: |topic fills has lost records": "invariant",
-}
-"""How the alerts of workers begin. They may quote outside text, but never at the start."""
 _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
     "rolling_loss": ("loss", "critical"),
     "drawdown": ("loss", "critical"),
@@ -46,12 +41,9 @@ def kind_of(alert: AlertRaised) -> NoticeKind | None:
     if alert.kind:
         return alert.kind
 
-    # A worker's alert may have no kind, and is then recognized by how its text begins.
-    if is_from_worker:
-        for opening_words, kind in _KIND_BY_TEXT.items():
-            if re.match(opening_words, alert.text):
-                return kind
-    return "other"
+    # A worker's alert may have been stored without a kind. Any program may write one, so its code may be unknown.
+    row = ALERTS.get(code_of(alert)) if is_from_worker else None
+    return (row and row.kind) or "other"
 
 
 def _notice_for(event: Event) -> NoticeQueued | None:

@@ -12,6 +12,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.market.calendar import clock_of
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -219,11 +220,7 @@ def _stalled_alert(book: str, instrument: str, order: Order, now: int) -> AlertR
 
     Its id depends only on the order, so a restart does not raise it twice.
     """
-    omission = "answered the cancel of" if order.is_canceling else "ended"
-    role = role_name(order.params.role)
-    text = (
-        f"{instrument}: the executor has not {omission} the {role} {order.id}, which was due a minute ago; read its"
-        " log, and check the position at the venue (docs/runbook.md#no-venue)"
-    )
-    fields = {"key": instrument, "severity": "critical", "text": text, "kind": "venue"}
+    code = "cancel_stalled" if order.is_canceling else "order_stalled"
+    alert = Alert(code, instrument=instrument, role=role_name(order.params.role), order=order.id)
+    fields = alert.fields() | {"key": instrument}
     return derived_event(AlertRaised, order.id, f"{book}/executor-watch", 0, book=book, at=now, **fields)

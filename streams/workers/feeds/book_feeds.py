@@ -14,13 +14,13 @@ from typing import Any
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import ALL_BOOKS, Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, clock_id
 from quorum.schemas.events.market import BarClosed
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
@@ -82,29 +82,32 @@ class FeedPlan:
 def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[AlertRaised]:
     """Yield the events that report to a book those of the feeds' alerts which concern it."""
 
-    def event(id_suffix: str, **fields: Any) -> AlertRaised:  # noqa: ANN401
+    def event(id_suffix: str, fields: dict[str, Any]) -> AlertRaised:
         return derived_event(AlertRaised, book.name, id_suffix, now, book=book.name, at=now, **fields)
 
-    for alert in alerts:
-        if alert.key == ALL_BOOKS:
-            yield event(alert.text, severity=alert.severity, text=alert.text[:MAX_NOTE_CHARS])
-
-    # A dead socket silences many instruments at once, so their alerts are joined into one event for each severity.
     instrument_ids = {instrument.id for instrument in book.instruments}
-    book_alerts = [alert for alert in alerts if alert.key in instrument_ids]
-    for severity in dict.fromkeys(alert.severity for alert in book_alerts):
-        texts = [alert.text for alert in book_alerts if alert.severity == severity and not alert.is_about_hold]
-        if texts:
-            text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
-            yield event(f"{SERVICE_NAME}/{severity}", severity=severity, text=text)
+    alerts_by_code: dict[str, list[FeedAlert]] = {}
+    for feed_alert in alerts:
+        key, alert = feed_alert
+        if key == ALL_BOOKS:
+            yield event(f"{alert.code}/{alert.facts}", alert.fields())
+        elif key in instrument_ids and feed_alert.is_about_hold:
+            # Its key and kind tell `quorum status` which instrument's prices are held back, or flow again.
+            yield event(f"{key}/{alert.severity}", alert.fields() | {"key": key})
+        elif key in instrument_ids:
+            alerts_by_code.setdefault(alert.code, []).append(feed_alert)
 
-    # An alert that a feed holds an instrument's prices back, or lets them flow again, gets a separate event. Its key
-    # and kind tell `quorum status` which instrument it concerns.
-    for alert in book_alerts:
-        if alert.is_about_hold:
-            text = alert.text[:MAX_NOTE_CHARS]
-            id_suffix = f"{alert.key}/{alert.severity}"
-            yield event(id_suffix, key=alert.key, kind="stale-data", severity=alert.severity, text=text)
+    # A dead socket silences many instruments at once, so their alerts are joined into one event for each code.
+    for code, similar in alerts_by_code.items():
+        yield event(f"{SERVICE_NAME}/{code}", _joined(similar))
+
+
+def _joined(alerts: Sequence[FeedAlert]) -> dict[str, Any]:
+    """Return the fields of one event for alerts with one code: all sentences, the first's facts, and all their keys."""
+    first = alerts[0].alert
+    keys = ", ".join(dict.fromkeys(key for key, _ in alerts))
+    text = "; ".join(dict.fromkeys(alert.text for _, alert in alerts))
+    return first.fields() | {"facts": first.facts | {"keys": keys[:MAX_NOTE_CHARS]}, "text": text[:MAX_NOTE_CHARS]}
 
 
 def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
@@ -251,10 +254,10 @@ class BookFeeds(WorkerService):
         newest_by_stream, _ = newest_events(self._log, streams)
         return set(newest_by_stream)
 
-    def _alert(self, book: Book, severity: Severity, text: str) -> None:
+    def _alert(self, book: Book, alert: Alert) -> None:
         """Log a message about a book's feeds, and publish it as an alert of that book."""
-        log.log(INFO if severity == "info" else WARNING, text, extra={"book": book.name})
-        self._publish_alerts([book], [FeedAlert(instrument.id, severity, text) for instrument in book.instruments])
+        log.log(INFO if alert.severity == "info" else WARNING, alert.text, extra={"book": book.name})
+        self._publish_alerts([book], [FeedAlert(instrument.id, alert) for instrument in book.instruments])
 
     def _publish_alerts(self, books: Sequence[Book], alerts: Sequence[FeedAlert]) -> None:
         """Publish the feeds' alerts. Prices must go on even if this process may not write to that topic."""
@@ -305,14 +308,14 @@ class BookFeeds(WorkerService):
         except UnreachableError as error:
             self._history_error_by_book[book.name] = error
             if type(error) is not type(outage):  # the first failure, or an outage that has become a refusal of access
-                self._alert(book, "warning", f"the book waits for its history, and keeps trying: {error}")
+                self._alert(book, Alert("history_awaited", error=str(error)))
             return {}
         except (BookError, FeedError, SecretError) as error:  # asking again would not help, and the feeds must start
-            self._alert(book, "warning", f"the book warms up on live bars: {error}")
+            self._alert(book, Alert("history_unavailable", error=str(error)))
             return {}
 
         if outage:
-            self._alert(book, "info", f"the feed {outage.feed} works again, and the book has its history")
+            self._alert(book, Alert("history_received", feed=outage.feed))
         yield from WarmUpSender(self._log, lambda: histories).turns()
         return history_ends(histories)
 

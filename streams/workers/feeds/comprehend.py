@@ -251,4 +251,4 @@ def _report_skipped(id: str, outcome: str, why: str) -> None:
 
 def _log_budget_alert(alert: CapAlert) -> None:
     """Log an alert about the daily cap on Comprehend's cost."""
-    log.warning("Comprehend budget", extra={"error": alert.text})
+    log.warning("Comprehend budget", extra={"error": alert.coded().text})

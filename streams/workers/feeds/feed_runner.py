@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 
 from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.protocol import ChargingFeed, Feed, Newest, RecentIds, SplitFinding, Stream, price_of
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import QuoteTicked
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import Health
@@ -48,9 +48,12 @@ class FeedAlert(NamedTuple):
     """A change in the health of an instrument's data."""
 
     key: str
-    severity: Severity
-    text: str
-    is_about_hold: bool = False
+    alert: Alert
+
+    @property
+    def is_about_hold(self) -> bool:
+        """Whether the feed has begun or ceased to hold the instrument's prices back."""
+        return self.alert.kind == "stale-data"
 
 
 CheckSplit = Callable[[str, int], SplitFinding | None]
@@ -158,13 +161,10 @@ class FeedRunnerSink:
         self._logged_at_by_reason[reason] = now
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
-    def alert(self, key: str, severity: Severity, text: str, *, is_about_hold: bool = False) -> None:
-        """Log a change in the health of the instrument `key`, and pass it on to the books that trade it.
-
-        `is_about_hold` means that the feed has begun or ceased to hold the instrument's prices back.
-        """
-        log.log(INFO if severity == "info" else WARNING, text)
-        self._on_alert(FeedAlert(key, severity, text, is_about_hold))
+    def alert(self, key: str, alert: Alert) -> None:
+        """Log a change in the health of the instrument `key`, and pass it on to the books that trade it."""
+        log.log(INFO if alert.severity == "info" else WARNING, alert.text)
+        self._on_alert(FeedAlert(key, alert))
 
     def check_split(self, key: str, at: int) -> SplitFinding | None:
         """Return what a broker's share count or an operator says about a split of `key`; None to ask again soon.
@@ -284,19 +284,19 @@ class FeedRunner(WorkerService):
             self._failing_since_s = time.monotonic()
         if not self._has_alerted and time.monotonic() + pause_s - self._failing_since_s >= OUTAGE_S:
             self._has_alerted = True
-            self._alert("warning", f"the feed {self._name} fails, and keeps trying: {error}")
+            self._alert(Alert("feed_failing", feed=self._name, error=str(error)))
 
     def _end_outage(self) -> None:
         """Record that the source works, and say so if its failure was reported."""
         if self._has_alerted:
-            self._alert("info", f"the feed {self._name} works again")
+            self._alert(Alert("feed_recovered", feed=self._name))
         self._failing_since_s = None
         self._has_alerted = False
 
-    def _alert(self, severity: Severity, text: str) -> None:
+    def _alert(self, alert: Alert) -> None:
         """Raise an alert for every instrument or subject that this feed publishes."""
         for key in dict.fromkeys(key for _, key in self._feed.streams):
-            self._on_alert(FeedAlert(key, severity, text))
+            self._on_alert(FeedAlert(key, alert))
 
     def _run_loop_during(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
         """Run the feed's event loop during a wait, then handle the log's answers."""

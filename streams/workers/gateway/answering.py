@@ -15,6 +15,7 @@ from quorum.connectors.models import close_clients, model_clients
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Voter, offline_voters
 from quorum.replay.cassette.recorded import Verdict
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -250,9 +251,9 @@ class Answering:
         if version in known_versions or len(known_versions) >= MAX_VERSIONS:
             return None
 
-        text = f"the model behind {verdict.model} has changed from {known_versions[-1]} to {version}"
+        alert = Alert("model_changed", model=verdict.model, old_version=known_versions[-1], version=version)
         known_versions.append(version)
-        return alert_of(verdict.book, verdict.id, self._clock(), "warning", text)
+        return alert_of(verdict.book, verdict.id, self._clock(), alert)
 
     def _release_key(self, request_id: str) -> CacheKey | None:
         """Stop holding back questions identical to an ended request. Return the request's cache key, if any."""
@@ -284,10 +285,12 @@ class Answering:
                 self._alerted_circuits.discard(circuit)
             elif circuit not in self._alerted_circuits:
                 self._alerted_circuits.add(circuit)
-                text = f"calls to {circuit.endpoint} are paused: {circuit.reason}; the last: {circuit.last_failure}"
+                alert = Alert(
+                    "calls_paused", endpoint=circuit.endpoint, error=circuit.reason, last_failure=circuit.last_failure
+                )
                 for book in sorted(books):
                     if self.has_spending_log(book):  # only the gateway that serves a book has that log
-                        self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, "warning", text))
+                        self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, alert))
 
     def circuit_states(self) -> dict[str, str]:
         """Return the state of each circuit breaker."""

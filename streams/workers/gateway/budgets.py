@@ -11,10 +11,10 @@ from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
 from quorum.connectors.models.running_costs import agreed_voters
 from quorum.connectors.voters import Voter
 from quorum.runtime.allowance import Allowance
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
-from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import CallEvent, ModelCallEnded, ModelCallStarted
 from quorum.streams.supervisor.monitoring import metrics
@@ -95,10 +95,9 @@ class BudgetAccount:
         cause = f"{self.book.name}/{alert.model}/{alert.span}/{period_number}/{level}"
         if alert.lacks_consent:  # a paid model is not asked at all, because the user has set no budget for it
             cause += "/without-consent"
-        severity: Severity = "critical" if alert.reached else "warning"
-        self._alert(alert_of(self.book.name, cause, now, severity, alert.text))
+        self._alert(alert_of(self.book.name, cause, now, alert.coded()))
 
 
-def alert_of(book: str, cause: str, now: int, severity: Severity, text: str) -> AlertRaised:
+def alert_of(book: str, cause: str, now: int, alert: Alert) -> AlertRaised:
     """Build a gateway alert. Its id is derived from `cause`, so that the same alert is raised once."""
-    return derived_event(AlertRaised, cause, "gateway", 0, book=book, at=now, severity=severity, text=text)
+    return derived_event(AlertRaised, cause, "gateway", 0, book=book, at=now, **alert.fields())

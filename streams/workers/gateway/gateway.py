@@ -28,7 +28,7 @@ from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_s
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.streams.workers.gateway.answering import Answering
 from quorum.streams.workers.gateway.budgets import ModelClients
 from quorum.streams.workers.gateway.call_logs import CallLogs
@@ -189,7 +189,7 @@ class KafkaGateway(WorkerService):
         try:
             event = _decode_request(record)
         except RefusedError as refused:
-            letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
+            letter = dead_letter(record, refused, self._clock())
             self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.location, "reason": letter.reason})
             event = None

@@ -3,6 +3,7 @@
 Nobody knows what those records were, so every book that could have had one among them is told.
 """
 
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.operations import AlertRaised
@@ -13,11 +14,11 @@ from quorum.streams.transports.kafka.settings import partition_of
 HALTING_TOPICS = (*FILL_TOPICS, CONTROL)
 """Topics after whose loss a book may be wrong about its positions, or may have missed a kill."""
 _REMEDIES = {
-    FILLS: "Compare the book's positions and orders with the venue's, and have missing fills written again",
-    PAPER_FILLS: "Check the book's positions and orders in `quorum status`",
-    CONTROL: "Repeat every command that was not confirmed, above all a kill or a pause",
-    TARGETS: "Check the positions, because the strategy may have asked for an exit or a halt",
-    EXTERNAL_TARGETS: "Send the present targets again",
+    FILLS: Problem("compare_with_venue"),
+    PAPER_FILLS: Problem("check_status"),
+    CONTROL: Problem("repeat_commands"),
+    TARGETS: Problem("check_positions"),
+    EXTERNAL_TARGETS: Problem("send_targets_again"),
 }
 """What to do for each topic whose loss is critical."""
 
@@ -50,9 +51,11 @@ def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
     It is dated `now`, in ns. If the book is also halted, the desk raises a second alert. That one has the time of the
     book's last journal record, which may be long ago.
     """
-    severity = "critical" if topic in _REMEDIES else "warning"
-    text = f"{_problem(topic)}. {_advice(topic)}"
-    return derived_event(AlertRaised, book, f"deleted-{topic}", now, book=book, at=now, severity=severity, text=text)
+    if topic in _REMEDIES:
+        alert = Alert("vital_inputs_deleted", topic=topic, remedy=_REMEDIES[topic])
+    else:
+        alert = Alert("inputs_deleted", topic=topic)
+    return derived_event(AlertRaised, book, f"deleted-{topic}", now, book=book, at=now, **alert.fields())
 
 
 def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
@@ -61,15 +64,6 @@ def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
     `seq` is the book's last journal record, and `at` is that record's time in ns.
     """
     about = "order" if topic == CONTROL else "trades"  # a lost command changes no position
-    fields = {"about": about, "text": _problem(topic), "advice": _advice(topic)}
+    text = f"records of topic {topic} were deleted before they were read"
+    fields = {"about": about, "text": text, "advice": str(_REMEDIES[topic])}
     return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)
-
-
-def _problem(topic: str) -> str:
-    """Return the words that tell an operator of the deletion of unread records."""
-    return f"records of topic {topic} were deleted before they were read"
-
-
-def _advice(topic: str) -> str:
-    """Return what an operator should do after unread records of this topic were deleted."""
-    return f"{_REMEDIES.get(topic, 'The book goes on without them')} (docs/runbook.md#deleted-inputs)"

@@ -16,6 +16,7 @@ import msgspec
 from quorum.agents.policy.setting_changes import settings_sha256, sharing_refusal
 from quorum.agents.settings import new_desk
 from quorum.schemas import base
+from quorum.schemas.alerts.catalog import Alert, Problem, stored_facts
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
@@ -28,7 +29,8 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import HOST_PREFIX
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import CONFLICT, DUPLICATE, INVALID, STALE, UNKNOWN_KEY, WRONG_TOPIC
 from quorum.schemas.topics import (
     CONTROL,
     EXTERNAL_TARGETS,
@@ -43,7 +45,7 @@ from quorum.schemas.topics import (
 )
 from quorum.strategies.library import built_in_name
 from quorum.strategies.runtime import UntrustedError
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.user_code.trust import may_run_live
 
 REMEMBERED_IDS = 100_000
@@ -353,7 +355,7 @@ class Intake:
             elif topic in TARGET_TOPICS:
                 self._admit_answer(event, topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
-            return refusal(record, error.event_id or topic, str(error), now)
+            return dead_letter(record, error, now)
         self._remember_accepted(identity, _content_checksum(event))
 
         # A bar cannot be known before it has closed, so its sender's clock must be behind.
@@ -380,10 +382,10 @@ class Intake:
         topic = record.topic
         event_type = type(event)
         if topic not in TOPICS_OF[event_type]:
-            raise _refusal(event, "type", f"belongs on topic {TOPIC_OF[event_type]}")
+            raise _refusal(event, "type", Problem("other_topic", topic=TOPIC_OF[event_type]), WRONG_TOPIC)
         price_field = _LOWEST_PRICE_FIELD.get(event_type)
         if price_field and getattr(event, price_field) < 0 and event.key in self._never_negative_instruments:
-            raise _refusal(event, price_field, "is not a price: only a future on paper may be below zero")
+            raise _refusal(event, price_field, Problem("negative_price"))
 
         # Market data is ruled out by its topic first, which is faster than `isinstance`.
         signed_command = None
@@ -396,16 +398,16 @@ class Intake:
         if is_from_the_future and event_type not in _STOP_COMMANDS:
             if signed_command:  # its id counts as used, or anyone could replay it once its time has come
                 self._remember_accepted(identity_of(topic, "", event.id), _UNKNOWN_CHECKSUM)
-            raise _refusal(event, "observed_at", "lies in the future")
+            raise _refusal(event, "observed_at", Problem("in_the_future"))
 
         # A command that was signed for another cluster must not be replayed in this one.
         if signed_command and self.deployment and signed_command.deployment != self.deployment:
-            raise _refusal(event, "deployment", "is another cluster or namespace than this one")
+            raise _refusal(event, "deployment", Problem("other_deployment"))
 
         # An old event says nothing about the present. Only a fill counts however late it is.
         age_ns = record.timestamp_ms * NS_PER_MS - event.observed_at
         if age_ns > STALE_NS and self._is_live and topic not in TIMELESS:
-            raise _refusal(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
+            raise _refusal(event, "observed_at", Problem("written_late", late_s=age_ns / NS_PER_S), STALE)
         return event
 
     def _admit_tick(self, tick: Event, written_at: int) -> None:
@@ -423,22 +425,22 @@ class Intake:
         # it was written, it is not late: its sender's clock has been set back since the newest tick.
         late_ns = min(newest_at, written_at) - tick.occurred_at
         if late_ns > OVERTAKEN_NS:
-            raise _refusal(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
+            raise _refusal(tick, "occurred_at", Problem("tick_overtaken", late_s=late_ns / NS_PER_S), STALE)
 
     def _admit_answer(self, answer: Event, topic: str, book: str, written_at: int) -> None:
         """Count a strategy's answer in its book's rate limit. Raises RefusedError for a flood or a wrong sender."""
         # Another program may steer only a book that asks for it, and may not use the ids of Quorum's strategies.
         if topic == EXTERNAL_TARGETS and book not in self._books_with_external_strategy:
-            raise _refusal(answer, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
+            raise _refusal(answer, "book", Problem("targets_not_taken", book=book))
         if topic == EXTERNAL_TARGETS and answer.id.startswith(HOST_PREFIX):
-            raise _refusal(answer, "id", f"must not begin with {HOST_PREFIX}")
+            raise _refusal(answer, "id", Problem("id_reserved", prefix=HOST_PREFIX))
 
         # A flood would delay the partition's other books. Each answer adds one to a bucket, which drains steadily.
         previous_at, answers_in_bucket = self._answer_buckets.get((topic, book), (written_at, 0.0))
         elapsed_ns = abs(written_at - previous_at)  # records can be out of order
         answers_in_bucket = max(answers_in_bucket - TARGETS_PER_S * elapsed_ns / NS_PER_S, 0.0)
         if self._is_live and answers_in_bucket >= TARGETS_AT_ONCE:
-            raise _refusal(answer, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
+            raise _refusal(answer, "book", Problem("too_many_answers", book=book, per_s=TARGETS_PER_S))
         self._answer_buckets[topic, book] = written_at, answers_in_bucket + 1
 
     def _allow_one_more_answer(self, books: Iterable[str]) -> None:
@@ -460,8 +462,8 @@ class Intake:
             earlier_checksum = self._journaled_checksums.get(identity, _UNKNOWN_CHECKSUM)
 
         if earlier_checksum in (_UNKNOWN_CHECKSUM, _content_checksum(event)):
-            return _refusal(event, "id", "is a duplicate of an event taken before")
-        return _refusal(event, "id", "is that of another event taken before")
+            return _refusal(event, "id", Problem("id_repeated"), DUPLICATE)
+        return _refusal(event, "id", Problem("id_taken"), CONFLICT)
 
     def _admit_to_book(self, event: Event, topic: str) -> str:
         """Return the book that a command, a verdict, a target or a fill names. Valid settings may begin a new book.
@@ -470,17 +472,17 @@ class Intake:
         """
         book = event.book or event.key
         if book in self._retired_books:
-            raise _refusal(event, "book", f"{book} has been retired")
+            raise _refusal(event, "book", Problem("book_retired", book=book), UNKNOWN_KEY)
 
         if isinstance(event, BookChangeRequested):
             _check_settings(event, book, self.running_books)
             self._book_names.add(book)
         elif book not in self._book_names:
-            raise _refusal(event, "book", f"there is no book {book}")
+            raise _refusal(event, "book", Problem("no_such_book", book=book), UNKNOWN_KEY)
 
         # Whoever may write paper fills must not be able to change a real account's positions.
         if topic == PAPER_FILLS and book not in self._paper_books:
-            raise _refusal(event, "book", f"{book} does not trade on paper, so it reads only {FILLS}")
+            raise _refusal(event, "book", Problem("not_on_paper", book=book), WRONG_TOPIC)
         return book
 
 
@@ -494,9 +496,10 @@ def _dated_back(event: Event, now: int) -> Event:
     return msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
 
 
-def _refusal(event: Event, field: str, reason: str) -> RefusedError:
+def _refusal(event: Event, field: str, problem: Problem, code: str = INVALID) -> RefusedError:
     """Build the error that refuses an event because of one of its fields."""
-    return RefusedError(type(event).__name__, field, reason, event.id)
+    facts = stored_facts({"reason": problem})
+    return RefusedError(type(event).__name__, field, str(problem), event.id, code=code, facts=facts)
 
 
 def _check_settings(request: BookChangeRequested, name: str, running_books: Sequence[Book]) -> None:
@@ -519,25 +522,25 @@ def _check_settings(request: BookChangeRequested, name: str, running_books: Sequ
 
         _require_trusted_code(book)
     except (QuorumError, msgspec.DecodeError) as error:
-        raise _refusal(request, "settings", f"no book can run with them: {error}") from None
+        raise _refusal(request, "settings", Problem("settings_invalid", error=str(error))) from None
 
     if book.name != name:
-        raise _refusal(request, "settings", f"are those of {book.name}, not of {name}")
+        raise _refusal(request, "settings", Problem("settings_of_other_book", other_book=book.name, book=name))
     if book.execution.at == "same_close":
-        raise _refusal(request, "settings", "only a backtest can trade at `same_close`; set execution.at to `close`")
+        raise _refusal(request, "settings", Problem("same_close_live"))
 
     # With real money, the user must write down the important settings, and not rely on their defaults.
     if book.has_real_money:
         unwritten_settings = unstated_settings(msgspec.json.decode(request.settings), book, previous)
         if unwritten_settings:
-            raise _refusal(request, "settings", f"{refusal_for(unwritten_settings)}; null turns a limit off")
+            raise _refusal(request, "settings", Problem("limits_unstated", error=refusal_for(unwritten_settings)))
 
     # A venue keeps one balance for an account, so two books that shared it could not be reconciled.
     keeps_its_accounts = any(running.name == name and running.accounts == book.accounts for running in running_books)
     if not keeps_its_accounts:
         conflict = sharing_refusal(book, running_books)
         if conflict:
-            raise _refusal(request, "settings", conflict)
+            raise _refusal(request, "settings", Problem("account_shared", error=conflict))
 
 
 def _require_trusted_code(book: Book) -> None:
@@ -554,13 +557,14 @@ def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
     `book` is the book to alert, or empty if there is none.
     """
     topic, _, _ = letter.position.partition("/")
-    is_duplicate = reason_class(letter.reason) == DUPLICATE  # harmless: the original has been booked
+    is_duplicate = code_of(letter) == DUPLICATE  # harmless: the original has been booked
+    is_about_settings = (letter.facts.get("event"), letter.facts.get("field")) == ("BookChangeRequested", "settings")
     if topic == FILLS and not is_duplicate:
-        text = f"a fill was not booked: {letter.reason}; compare the position with the venue's, then see"
+        code = "fill_refused"
     elif topic == PAPER_FILLS and not is_duplicate:
-        text = f"a paper fill was not booked: {letter.reason}; check who can write to {PAPER_FILLS}, and see"
-    elif topic == CONTROL and letter.reason.startswith("BookChangeRequested.settings"):
-        text = f"settings were not applied: {letter.reason}. If no operator sent them, see"
+        code = "paper_fill_refused"
+    elif topic == CONTROL and is_about_settings:
+        code = "settings_refused"
     else:
         return None
 
@@ -570,6 +574,5 @@ def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
         occurred_at=letter.observed_at,
         observed_at=letter.observed_at,
         book=book,
-        severity="critical",
-        text=f"{text} `quorum ops letters`",
+        **Alert(code, refusal=code_of(letter), error=letter.reason).fields(),
     )

@@ -6,6 +6,7 @@ A hole in the middle goes unnoticed only if the topic regains its length before 
 that is newer than the journal.
 """
 
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.operations import AlertRaised
@@ -55,13 +56,10 @@ def with_newest_pinned(landmarks: Landmarks) -> Landmarks:
     return *permanent_ids, *landmarks[-1:]
 
 
-_AFTER_LOSS = {
-    FILLS: "the executor may refuse its next start; leave the stops at the venue, and restore the topic now",
-    CONTROL: "the book's status may be shown wrongly; repeat the last pause, kill or resume",
-}
+_LOSS_CODES = {FILLS: "fills_lost", CONTROL: "commands_lost"}
 
 
 def loss_alert(topic: str, book: str, now: int) -> AlertRaised:
     """Return the alert for a book whose partition of `fills` or `control` has shrunk. Only sequencers notice that."""
-    text = f"topic {topic} has lost records, so {_AFTER_LOSS[topic]} (docs/runbook.md#lost-topic)"
-    return derived_event(AlertRaised, book, f"lost-{topic}", now, book=book, at=now, severity="critical", text=text)
+    alert = Alert(_LOSS_CODES[topic])
+    return derived_event(AlertRaised, book, f"lost-{topic}", now, book=book, at=now, **alert.fields())

@@ -12,6 +12,7 @@ from itertools import accumulate, count
 import msgspec
 
 from quorum.display import formats
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event, derived_event, market_id
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -175,10 +176,5 @@ def crash_alert(book: str, ended_at: int, now: int) -> AlertRaised:
 
     `ended_at` is the time of its last record. The id depends only on that, so each crash is reported once.
     """
-    downtime_text = formats.span(max(now - ended_at, 0))
-    end_time_text = formats.moment(ended_at)
-    text = (
-        f"the book has started again after {downtime_text} away. It had ended without shutting down, at"
-        f" {end_time_text} UTC; look for the cause in the log of its process"
-    )
-    return derived_event(AlertRaised, book, "crash", ended_at, book=book, at=now, severity="warning", text=text)
+    alert = Alert("crashed", downtime=formats.span(max(now - ended_at, 0)), ended_at=formats.moment(ended_at))
+    return derived_event(AlertRaised, book, "crash", ended_at, book=book, at=now, **alert.fields())

@@ -20,7 +20,8 @@ from quorum.schemas.events.execution import OrderFilled, PositionAdjusted, Side
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS, as_name
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import DUPLICATE
 from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
 
 TRADES = OrderFilled.__name__, PositionAdjusted.__name__
@@ -123,7 +124,7 @@ def halts_after(
     `book_times` has the time of each book's last journal record, which a halt must not advance.
     """
     topic, _, _ = letter.position.partition("/")
-    if topic not in (FILLS, PAPER_FILLS) or reason_class(letter.reason) == DUPLICATE:  # a duplicate is booked already
+    if topic not in (FILLS, PAPER_FILLS) or code_of(letter) == DUPLICATE:  # a duplicate is booked already
         return []
     report = FillReport.read(letter.payload)
 

@@ -91,8 +91,8 @@ class SettlingVenue(FaultyVenue):
 def test_a_close_outside_its_range_is_published_and_reported() -> None:
     run = SettlingVenue().run(190, transport="rest")
     assert run.bars == [*final(0, 60), (120, price(119) + 500), *final(180)]
-    (alert,) = (each for each in run.alerts if each.key == "A")
-    assert "A: the bar of 2024-01-01T00:01:00Z" in alert.text
+    (alert,) = (each.alert for each in run.alerts if each.key == "A")
+    assert (alert.code, alert.facts["start"]) == ("bar_widened", "2024-01-01T00:01:00Z")
 
 
 def test_a_download_keeps_and_names_a_close_outside_its_range(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

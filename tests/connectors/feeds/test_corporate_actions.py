@@ -66,7 +66,7 @@ class Stock:
 
     @property
     def severities(self) -> list[str]:
-        return [each.severity for each in self.alerts]
+        return [each.alert.severity for each in self.alerts]
 
 
 def test_actions_are_published_once_at_midnight_with_their_last_figures() -> None:
@@ -142,7 +142,7 @@ def test_held_prices_go_on_once_the_doubt_is_settled() -> None:
     assert stock.at(WED, 11, 66) == []
     stock.finding = "no split"
     assert stock.at(WED, 12, 65) == [65]
-    assert [(each.severity, each.is_about_hold) for each in stock.alerts] == [("critical", True), ("info", True)]
+    assert [(each.alert.severity, each.is_about_hold) for each in stock.alerts] == [("critical", True), ("info", True)]
 
 
 def test_while_the_source_is_down_prices_go_on_and_its_last_list_stands() -> None:
@@ -165,7 +165,8 @@ def test_a_dividend_that_is_revised_after_it_was_booked_is_reported_and_not_paid
 def test_what_cannot_be_followed_is_reported_ahead_and_on_its_day() -> None:
     stock = Stock(Announced("A", WED, "spin off"))
     assert (stock.at(TUE, 10, 100), stock.at(WED, 10, 90), stock.severities) == ([100], [90], ["warning", "critical"])
-    assert "not the spin off on 2024-06-05; close the position before" in stock.alerts[0].text
+    announced = stock.alerts[0].alert
+    assert (announced.code, announced.facts["day"]) == ("unfollowed_action_announced", "2024-06-05")
 
 
 def test_alpacas_kinds_are_read_from_all_pages() -> None:

@@ -222,7 +222,7 @@ def test_an_expired_contract_raises_an_alert_and_the_others_get_their_bars(
         expired = IbContract(type="future", symbol=EXPIRED, exchange="CME", expiry="202003")
         listener = listen(IbFeed(contracts={"NQ/USD@cme": expired} | settings().contracts))
         alerts: list[tuple[str, str]] = []
-        monkeypatch.setattr(listener.sink, "alert", lambda key, severity, _: alerts.append((key, severity)))
+        monkeypatch.setattr(listener.sink, "alert", lambda key, alert: alerts.append((key, alert.severity)))
         broker.trade(NOW - 1, 101.0)
         async with listener.running() as task:
             await listener.until(lambda: bool(broker.clients and broker.clients[0].live), task, "a subscription")

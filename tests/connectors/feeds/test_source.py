@@ -81,7 +81,7 @@ def test_a_restatement_follows_the_figure_that_was_first_reported(services: Serv
 def test_a_source_that_keeps_failing_is_named_once_and_the_others_go_on(services: Services) -> None:
     listener = following("gdelt", "yahoo")
     alerts: list[tuple[str, str]] = []
-    listener.sink.alert = lambda key, severity, _: alerts.append((key, severity))
+    listener.sink.alert = lambda key, alert: alerts.append((key, alert.severity))
     services.latest.append(Article("2024-03-05T09:00:00Z", "Nvidia, at Yahoo"))
     services.intercept = lambda path: Reply("No", 400) if "gdelt" in path else None
     for hour in (10, 11, 12):

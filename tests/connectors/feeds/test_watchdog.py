@@ -19,7 +19,7 @@ def test_one_dead_stream_among_live_ones_is_reconnected_and_reported(dead: str, 
     (reconnected_at,) = run.reconnects
     assert 59 <= reconnected_at - dies_at <= 90
     assert run.severities == [("A", "warning"), ("A", "info")]
-    assert dead in run.alerts[0].text
+    assert dead in run.alerts[0].alert.facts["stream"]
     assert run.bars == [(end, price(end - 1)) for end in range(0, 301, 60)]
     assert [each.price for each in run.of(TradeTicked)] == [price(at) for at in range(11, 310)]
 
@@ -73,7 +73,7 @@ def test_a_polled_stream_that_breaks_is_reported_while_the_others_go_on(dead: st
         venue.fails = lambda kind, at: kind == dead and at > 100
     run = venue.run(310, publish=KINDS, transport="rest", quote_every_s=2)
     assert ([severity for key, severity in run.severities if key == "A"], run.reconnects) == (["warning"], [])
-    assert dead in run.alerts[0].text
+    assert dead in run.alerts[0].alert.facts["stream"]
     assert run.bars[-1] == ((60, price(59)) if dead == "bars" else (300, price(299)))
     is_quoted = run.of(QuoteTicked)[-1].observed_at > venue.time.now() - 120e9
     assert is_quoted == (dead != "quotes")  # a repeated old quote would keep paper stops from filling

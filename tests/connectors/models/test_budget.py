@@ -115,8 +115,8 @@ class TestAlerts:
             ("", "run", False, D("0.8")),
             ("", "run", True, D("1.0")),
         ]
-        assert "all models per run ($1) is more than 80 % used: $0.8 spent" in alerts[0].text
-        assert "is used up" in alerts[1].text
+        assert [each.coded().code for each in alerts[:2]] == ["budget_nearly_used", "budget_used_up"]
+        assert alerts[0].coded().facts == {"scope": "all_models", "span": "run", "cap_usd": "1", "spent_usd": "0.8"}
 
     def test_an_hourly_cap_alerts_again_in_a_new_hour(self) -> None:
         alerts: list[CapAlert] = []
@@ -132,7 +132,7 @@ class TestAlerts:
             with pytest.raises(OverBudgetError):
                 capped.reserve("m", D(2), T0)
         assert [(alert.span, alert.reached) for alert in alerts] == [("call", True)]
-        assert "stopped a call" in alerts[0].text
+        assert alerts[0].coded().code == "budget_stopped_call"
 
     def test_an_alert_callback_can_query_the_budget(self) -> None:
         seen: list[Decimal] = []

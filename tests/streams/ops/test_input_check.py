@@ -13,13 +13,14 @@ from quorum.lake.format.kafka_record import packed
 from quorum.replay.audit.extent import MAX_LAG_MIN
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.streams.workers.sequencer.deletions import deletion_alert
 from tests.support.cli.commands import quorum
 from tests.support.lake.lakes import fill as fill_lake
@@ -57,8 +58,10 @@ def with_copy(topics: Topics, topic: str, kind: type[Event], **changes: Any) -> 
     return topics | {topic: [*events[:offset], copy, *events[offset:]]}, offset
 
 
-def letter(topic: str, offset: int, event: Event, reason: str) -> Event:
-    return refusal(RawRecord(topic, 0, offset, 0, encode(event)), event.id, reason, event.observed_at)
+def letter(topic: str, offset: int, event: Event, code: str) -> Event:
+    return dead_letter(
+        RawRecord(topic, 0, offset, 0, encode(event)), RefusedError("", "", "", event.id, code=code), event.observed_at
+    )
 
 
 @pytest.mark.parametrize(
@@ -98,7 +101,7 @@ def test_an_input_with_a_reason_to_be_absent_passes(rig: Rig, tmp_path: Path) ->
     lakes: dict[str, Topics] = {
         "repeat": with_copy(sound, "paper-fills", OrderFilled)[0],
         "other book": with_copy(sound, "paper-fills", OrderFilled, id="lost", book="other")[0],
-        "dead letter": lost | {"dead-letters": [letter("paper-fills", offset, fill, "no")]},
+        "dead letter": lost | {"dead-letters": [letter("paper-fills", offset, fill, "invalid")]},
         "before the book": sound | {"paper-fills": [before, *sound["paper-fills"]]},
         "after the lake": sound | {"fills": [replace(fill, observed_at=rig.now + NS_PER_S)]},
     }
@@ -110,7 +113,7 @@ def test_the_dead_letter_of_a_repeat_does_not_excuse_its_original(rig: Rig, tmp_
     topics, offset = with_copy(topics_of(rig), "paper-fills", OrderFilled, id="lost")
     fills = topics["paper-fills"]
     fills.append(fills[offset])
-    repeat = letter("paper-fills", len(fills) - 1, fills[offset], "id: is a duplicate of an event taken before")
+    repeat = letter("paper-fills", len(fills) - 1, fills[offset], "duplicate")
     assert "lost at" in failure(cluster_lake(tmp_path / "lake", topics | {"dead-letters": [repeat]}))
 
 

@@ -19,7 +19,6 @@ from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.schemas.refusals import reason_class
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, SequencerMeter
 from quorum.streams.transports.raw_records import RawRecord
@@ -50,13 +49,13 @@ def of(book: Book, *kinds: type[Event], **fields: object) -> list[Event]:
 
 
 def refused(value: bytes | None, topic: str = "bars", now: int = T0, written: int = T0) -> str:
-    """Return the sequencer's own reason for refusing a record."""
+    """Return the sequencer's code for refusing a record."""
     book = make_book()
     intake = Intake([book])
     intake.remember({"bars/seen": 0})
     letter = intake.accept(RawRecord(topic, 0, 0, written // NS_PER_MS, value), now)
     assert isinstance(letter, RecordRefused), letter
-    return letter.reason
+    return letter.code
 
 
 BAR = bar(0, 100.0)
@@ -64,7 +63,7 @@ PAUSE = BookPaused(id="p", key="book", occurred_at=T0, observed_at=T0, operator=
 
 
 @pytest.mark.parametrize(
-    ("reason", "name"),
+    ("code", "name"),
     [
         (refused(None), "unreadable"),
         (refused(b"{"), "unreadable"),
@@ -79,8 +78,8 @@ PAUSE = BookPaused(id="p", key="book", occurred_at=T0, observed_at=T0, operator=
         (refused(encode(msgspec.structs.replace(PAUSE, operator="")), topic="control"), "invalid"),
     ],
 )
-def test_classifies_every_refusal_of_the_intake(reason: str, name: str) -> None:
-    assert reason_class(reason) == name, reason
+def test_classifies_every_refusal_of_the_intake(code: str, name: str) -> None:
+    assert code == name
 
 
 # The sequencer

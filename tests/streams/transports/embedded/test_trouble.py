@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.protocol import SplitFinding
 from quorum.display.formats import span
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled, TradeRequested
@@ -280,13 +281,15 @@ def test_a_book_whose_prices_are_held_is_not_running_and_a_resume_settles_the_do
         ask_for_long(rig)
         assert view_of(rig).state(rig.now) == "running"
         priced_at = rig.now
-        (hold,) = alerts_of(PAPER, [FeedAlert(BTC, "critical", "held back", is_about_hold=True)], rig.now)
+        down = Problem("action_source_down", source="yahoo")
+        held = Alert("prices_held", instrument=BTC, last_price=100.0, price=50.0, day="2024-01-01", reason=down)
+        (hold,) = alerts_of(PAPER, [FeedAlert(BTC, held)], rig.now)
         rig.send(hold)
         rig.settle()
         assert view_of(rig).state(rig.now) == "stale prices"
         with closing(rig.log.follower(60)) as shown_on_the_page:
             shown_on_the_page.catch_up()
-            assert shown_on_the_page.overview.books[PAPER.name].withheld_price_reasons == ["held back"]
+            assert shown_on_the_page.overview.books[PAPER.name].withheld_price_reasons == [held.text]
         assert finding(rig, PAPER, priced_at) == "no shares"
 
         rig.now += NS_PER_S

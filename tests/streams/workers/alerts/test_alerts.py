@@ -22,7 +22,7 @@ from quorum.connectors.alerts.message import REPEAT, AlertMessage
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.models.budget import CapAlert
-from quorum.schemas.alerts.catalog import Problem
+from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
@@ -136,7 +136,7 @@ class World:
 
 
 def alert(text: str, severity: Any = "warning") -> Event:
-    return alert_of(BOOK.name, text, T0, severity, text)
+    return replace(alert_of(BOOK.name, text, T0, Alert("strategy_warned", warning=text)), severity=severity)
 
 
 # Delivery
@@ -321,8 +321,9 @@ def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
         assert kinds_of(*emitted(COMMANDS[command], replace(full(command), reason=text))) == ["other"]
     assert kinds_of(*emitted(lambda desk: desk.refuse("limits_refused", error=text))) == ["other"]
     assert kinds_of(*emitted(lambda desk: desk.alert("strategy_warned", warning=text))) == ["other"]
-    for position, kind in (("fills/0/1", "invariant"), ("control/0/1", "other")):
-        letter = replace(full(RecordRefused), position=position, reason=f"BookChangeRequested.settings: {text}")
+    for position, kind in (("fills/0/1", "invariant"), ("paper-fills/0/1", "invariant"), ("control/0/1", "other")):
+        facts = {"event": "BookChangeRequested", "field": "settings"}
+        letter = replace(full(RecordRefused), position=position, reason=text, facts=facts)
         raised = alert_about(letter, BOOK.name)
         assert raised is not None
         assert kinds_of(raised) == [kind]
@@ -330,7 +331,8 @@ def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
 
 def test_budgets_trades_and_other_alerts_have_their_kinds() -> None:
     near = CapAlert("", "day", Decimal(10), Decimal(8), reached=False, at=T0)
-    events = alert(near.text), full(ConfirmationRequested), alert(f"paused by ann: {near.text}"), sparse(ClockTicked)
+    budget = alert_of(BOOK.name, "near", T0, near.coded())
+    events = budget, full(ConfirmationRequested), alert(budget.text), sparse(ClockTicked)
     assert kinds_of(*events) == ["budget", "confirmation", "other"]
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from quorum.connectors.feeds.protocol import Newest, RecentIds, Since, Sink, Stream
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import FeedError, LogError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
@@ -236,14 +237,15 @@ def test_exports_lag_and_staleness_until_the_feed_ends(name: str) -> None:
     assert value("quorum_feed_staleness_seconds", **labels) is None
 
 
-def test_a_book_gets_one_alert_per_severity_about_its_own_instruments(name: str) -> None:
+def test_a_book_gets_one_alert_per_code_about_its_own_instruments(name: str) -> None:
     alerts: list[FeedAlert] = []
     sink = FeedRunner(empty_log(), name, Script(), Health("test"), on_alert=alerts.append)._sink
     for key, text in ((KEY, "a"), ("ETH/USD@test", "b"), (KEY, "c")):
-        sink.alert(key, "warning", text)
-    sink.alert(KEY, "info", "d")
-    events = {each.id: (each.severity, each.text) for each in alerts_of(make_book([KEY]), alerts, T0)}
-    assert list(events.values()) == [("warning", "a; c"), ("info", "d")]
+        sink.alert(key, Alert("feed_failing", feed=text, error="down"))
+    sink.alert(KEY, Alert("feed_recovered", feed="d"))
+    failing, recovered = {each.id: each for each in alerts_of(make_book([KEY]), alerts, T0)}.values()
+    assert (failing.code, failing.facts["keys"], recovered.code) == ("feed_failing", KEY, "feed_recovered")
+    assert failing.text == f"{alerts[0].alert.text}; {alerts[2].alert.text}"
 
 
 def test_after_a_suspension_the_feed_starts_again_without_its_old_quote(
@@ -271,4 +273,4 @@ def test_only_a_lasting_failure_is_an_alert(
     feed = Script(fail("503"), fail("503"), lambda sink: sink.put(trade(1)))
     alerts = list[FeedAlert]()
     run(feed, name, lambda host: bool(sent(host)), on_alert=alerts.append)
-    assert [each.severity for each in alerts] == severities
+    assert [each.alert.severity for each in alerts] == severities

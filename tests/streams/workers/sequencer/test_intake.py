@@ -18,7 +18,6 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import STALE_NS, Intake, alert_about, head_of, identity_of
@@ -58,6 +57,11 @@ def accept(intake: Intake, received: RawRecord) -> Sequence[str] | str:
     """Return the books that a record is for, or the reason for its refusal."""
     accepted = intake.accept(received, NOW)
     return accepted.reason if isinstance(accepted, RecordRefused) else accepted[1]
+
+
+def code_of(intake: Intake, received: RawRecord) -> str:
+    """Return the code with which a record is refused."""
+    return intake.accept(received, NOW).code
 
 
 def tweet(key: str) -> TweetPosted:
@@ -198,7 +202,7 @@ def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
         event = msgspec.structs.replace(sparse(kind), id=topic, book=name)
         found = accept(intake, record(event, topic))
         if isinstance(found, str):
-            assert reason_class(found) == "wrong_topic"
+            assert code_of(intake, record(event, topic)) == "wrong_topic"
         else:
             taken.append((topic, *found))
     assert taken == [
@@ -214,8 +218,8 @@ def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:
     intake = Intake([ALPHA, with_account(BETA)])
     real = msgspec.structs.replace(fill(), book="beta")
     intake.remember({identity_of("fills", "alpha", real.id): 0})  # as from the journal, after a restart
-    assert reason_class(str(accept(intake, record(fill(), "paper-fills")))) == "duplicate"
-    assert reason_class(str(accept(intake, record(real, "paper-fills")))) == "wrong_topic"
+    assert code_of(intake, record(fill(), "paper-fills")) == "duplicate"
+    assert code_of(intake, record(real, "paper-fills")) == "wrong_topic"
     assert accept(intake, record(real, "fills")) == ["beta"]
 
 
@@ -343,7 +347,7 @@ def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
     new, late, old = (record(trade(age, at=NOW - age * NS_PER_S)) for age in (0, 60, 61))
     assert [accept(rehearsal, each) for each in (new, late, old)] == [["alpha"]] * 3
     assert [accept(live, each) for each in (new, late)] == [["alpha"]] * 2
-    assert reason_class(str(accept(live, old))) == "stale"
+    assert code_of(live, old) == "stale"
     assert accept(live, record(trade(key="ETH/USD@x", at=NOW - 90 * NS_PER_S))) == ["beta"]
 
 
@@ -377,5 +381,5 @@ def test_a_repeat_may_have_fresh_times(first: Event, topic: str, changes: dict[s
     assert accept(intake, record(first, topic)) == ["alpha"]
     letter = intake.accept(record(replace(first, **changes), topic), NOW)
     assert isinstance(letter, RecordRefused)
-    assert ("is a duplicate" if is_harmless else "is that of another") in letter.reason
+    assert letter.code == ("duplicate" if is_harmless else "conflict")
     assert (alert_about(letter, "alpha") is None) == (is_harmless or topic == "ticks")

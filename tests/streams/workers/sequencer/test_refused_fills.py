@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.checks import check
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.schemas.errors import RefusedError
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.streams.workers.sequencer.refused_fills import halts_after
 from tests.support.agents.builders import BTC, at, make_book
 
@@ -16,9 +17,13 @@ PAPER = replace(make_book(models=0), name="paper")
 FILL = {"type": "OrderFilled", "id": "a", "key": BTC, "book": "own", "side": "sell", "quantity": "3"}
 
 
-def halts(value, topic="fills", reason="OrderFilled.price: is not a price"):
+def halts(value, topic="fills", code="invalid"):
     payload = value if isinstance(value, bytes) else json.dumps(value).encode()
-    letter = refusal(RawRecord(topic, 0, 0, 0, payload), "a", reason, at(1))
+    letter = dead_letter(
+        RawRecord(topic, 0, 0, 0, payload),
+        RefusedError("OrderFilled", "price", "is not a price", "a", code=code),
+        at(1),
+    )
     events = halts_after(letter, [OWN, PAPER], {"own", "paper", "elsewhere"}, {"own": at(0), "paper": at(0)})
     for event in events:
         check(event)
@@ -56,6 +61,6 @@ def test_an_unreadable_record_halts_only_books_with_an_own_executor(value) -> No
 
 
 def test_a_duplicate_and_other_topics_halt_nothing() -> None:
-    assert halts(FILL, reason="OrderFilled.id: is a duplicate of an event taken before") == []
+    assert halts(FILL, code="duplicate") == []
     assert halts(FILL, "paper-fills") == halts(FILL, "ticks") == []
     assert halts(FILL | {"book": "paper"}, "paper-fills") == [("paper", BTC, -3)]

@@ -26,7 +26,7 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.streams.transports.kafka.records import read_trusted
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.streams.workers.sequencer.intake import head_of
 from tests.support.cli.commands import quorum
 from tests.support.lake.processed.lakes import WRITTEN_MS, write_lake
@@ -69,7 +69,14 @@ def test_the_lake_keeps_the_bytes_and_shows_the_event(serialize: Serializer, eve
 
 def test_a_replay_knows_which_framed_record_was_refused(tmp_path: Path) -> None:
     at = TRADE.observed_at
-    write_lake(tmp_path, [refusal(RawRecord("ticks", 0, 7, 0, framed(TRADE)), "", "too late", at + 10**12)])
+    write_lake(
+        tmp_path,
+        [
+            dead_letter(
+                RawRecord("ticks", 0, 7, 0, framed(TRADE)), RefusedError("TradeTicked", "", "too late"), at + 10**12
+            )
+        ],
+    )
     assert [(each.key, each.offset) for each in read_refused(tmp_path, at, at + 1)] == [(TRADE.key, 7)]
 
 

@@ -63,7 +63,7 @@ class Run:
 
         time.run(host(), until)
         self.silent_s = (sink.now() - sink.last_received_at) / NS_PER_S
-        self.severities = [(each.key, each.severity) for each in self.alerts]
+        self.severities = [(each.key, each.alert.severity) for each in self.alerts]
         bars = self.of(BarClosed)
         self.bars = [(each.occurred_at // NS_PER_S - START_S, each.close) for each in bars]
         self.delays = [(each.observed_at - each.occurred_at) / NS_PER_S for each in bars]

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from quorum.connectors.feeds.protocol import Feed, Newest, Since
+from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError
@@ -23,7 +24,7 @@ class RecordingSink:
         self.events: list[Any] = []
         self.skipped: Counter[str] = Counter()
         self.refused: list[tuple[str, str]] = []
-        self.alerts: list[tuple[str, str, str]] = []
+        self.alerts: list[tuple[str, Alert]] = []
         self.heartbeats = 0
 
     def now(self) -> int:
@@ -39,8 +40,8 @@ class RecordingSink:
     def check_split(self, key: str, at: int) -> None:
         pass
 
-    def alert(self, key: str, severity: str, text: str, *, is_about_hold: bool = False) -> None:
-        self.alerts.append((key, severity, text))
+    def alert(self, key: str, alert: Alert) -> None:
+        self.alerts.append((key, alert))
 
     def skip(self, why: str) -> None:
         self.skipped[why] += 1

@@ -24,6 +24,8 @@ SIZE_TOLERANCE = 1e-9
 """Sizes that differ by less are the same."""
 _SIZE = attrgetter("size")
 
+_SIGNAL_ENDED = Problem("signal_ended")
+
 
 def closes_at_market(leg: Leg) -> bool:
     """Return whether a leg closes the whole position at once, at the market."""
@@ -63,7 +65,7 @@ def make_goal(
 
     # A live book alerts if the change of side ends an entry that never filled.
     if desk.is_live and side != instrument.goal.side and source != "operator":
-        missed.report_unreached(desk, instrument, Problem("signal_ended"))
+        missed.report_unreached(desk, instrument, _SIGNAL_ENDED)
 
     vote_id = received.cause if source == "vote" else received.vote_id
     reason = TradeReason(target.reason, received.received_at, vote_id)

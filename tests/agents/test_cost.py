@@ -16,7 +16,7 @@ from tests.support.agents.scene import all_of, tick_of
 from tests.support.profiles import python_calls
 
 RISK = WIDE | {"order_pct": 0.5, "max_orders_per_day": 10_000}
-MOST_CALLS_PER_TRADE = 591
+MOST_CALLS_PER_TRADE = 588
 """For an entry and its exit in a live book, with their bars, targets and fills."""
 
 

@@ -27,6 +27,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, entry_of, sections, settings_in
+from quorum.schemas.book.pre_trade import CHECKS
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import MAX_RECORD_BYTES
 from quorum.schemas.jsonschema import Schema, field_doc, schema_of
@@ -369,6 +370,9 @@ def _settings_page(book: Schema) -> Iterator[str]:
         yield "\n".join(lines)
         if path == "breakers":
             yield "\n".join(_breakers_table())
+        elif path == "risk":
+            yield "These checks reject an entry, in this order:"
+            yield "\n".join(_checks_table())
     yield "## Defaults by bar length"
     yield "The defaults of these settings depend on the bar length, `features.bar_s`. A value that you set is kept."
     rows = [f"| setting | {' | '.join(BAR_LENGTHS_S)} |", "|---" * (1 + len(by_length)) + "|"]
@@ -381,6 +385,13 @@ def _breakers_table() -> Iterator[str]:
     yield from ("| breaker | limit | scope | response | reset |", "|---" * 5 + "|")
     for name, row in BREAKERS.items():
         yield f"| `{name}` | `{row.setting}` | {row.scope} | {row.response} | {row.reset} |"
+
+
+def _checks_table() -> Iterator[str]:
+    yield from ("| reason | limit | the entry is tried again |", "|---" * 3 + "|")
+    for check in CHECKS:
+        limit = f"`{check.limit}`" if check.limit else ""
+        yield f"| {check.reason.code} | {limit} | {check.reason.retry.value} |"
 
 
 def _setting_type(setting: Schema) -> str:

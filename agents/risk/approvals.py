@@ -18,7 +18,7 @@ from quorum.agents.goals.sizer import is_too_small, position_unless_closing
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.policy.rejections import VETOED, Reason, Rejection
+from quorum.agents.policy.rejections import VETOED, Rejection
 from quorum.agents.risk import decisions, proposals
 from quorum.agents.risk.checks import restriction_on_entry
 from quorum.agents.risk.headroom import ApprovedSize
@@ -104,7 +104,7 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
         agenda.set_timer(desk, request.expires_at, instrument)
 
 
-def cancel_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
+def cancel_all(desk: Desk, instrument: InstrumentState, reason: str) -> None:
     """Cancel an instrument's requests to a person and to the risk file. Entries that are still wanted ask again."""
     instrument.pending_approvals.risk_file_checks.clear()
     for confirmation in awaiting_person(instrument):

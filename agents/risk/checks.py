@@ -1,12 +1,12 @@
-"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/risk.md explains each.
+"""The pass-or-fail checks on an entry, which a smaller size could not satisfy.
 
+Each is named by a `CheckRow`, which stands at its setting in `schemas.book.risk` or in `schemas.book.pre_trade`.
 A *collar* is the largest distance, in basis points, between an order's price and the last price or the mid price.
 """
 
 from collections.abc import Callable
 from decimal import Decimal
-from functools import partial
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -17,7 +17,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import level_price
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
-from quorum.agents.policy.rejections import Reason, Rejection
+from quorum.agents.policy.rejections import Rejection
 from quorum.agents.risk import slots
 from quorum.agents.state.orders import OrderParams
 from quorum.ledger import margin
@@ -25,7 +25,8 @@ from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick,
 from quorum.ledger.rates import MAX_RATE_AGE_NS
 from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.check_row import CheckRow
+from quorum.schemas.book.pre_trade import CHECKS
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S, RiskSettings
 from quorum.schemas.events.decisions import Checked
 
@@ -39,9 +40,9 @@ class CheckResult(Struct, frozen=True, gc=False):
 
 
 class PreTradeCheck(NamedTuple):
-    """A pass-or-fail check on an entry."""
+    """A check that a book has turned on."""
 
-    reason: Reason
+    reason: str
     """The reason that its rejections give."""
     limit: str
     """The name of its limit. If that is a setting, an empty value turns the check off."""
@@ -78,7 +79,7 @@ def restriction_rejection(desk: Desk, instrument: InstrumentState) -> Rejection 
         return Rejection("breaker", name)
 
     # The name of any other restriction, such as "paused", is itself a reason for a rejection.
-    return Rejection(cast("Reason", name))
+    return Rejection(name)
 
 
 def run_checks(desk: Desk, entry: OrderIntent, checks: list[PreTradeCheck]) -> ChecksOutcome:
@@ -125,7 +126,17 @@ def all_failed_checks(desk: Desk, entry: OrderIntent, first_rejection: Rejection
 # Whether the instrument may be traded now
 
 
-def _check_loss_breaker(breaker_name: str, desk: Desk, _: OrderIntent) -> CheckResult:
+def check_daily_loss(desk: Desk, _: OrderIntent) -> CheckResult:
+    """Check that the breaker on the daily loss allows entries."""
+    return _check_loss_breaker(desk, "daily_loss")
+
+
+def check_drawdown(desk: Desk, _: OrderIntent) -> CheckResult:
+    """Check that the breaker on drawdown allows entries."""
+    return _check_loss_breaker(desk, "drawdown")
+
+
+def _check_loss_breaker(desk: Desk, breaker_name: str) -> CheckResult:
     """Measure a loss for the log. Whether it is too large is for its breaker to say, which sees every price."""
     restriction = desk.breakers.restrictions.get(breaker_name)
     blocks_entries = restriction is not None and restriction.response in ("stop", "close")
@@ -133,17 +144,17 @@ def _check_loss_breaker(breaker_name: str, desk: Desk, _: OrderIntent) -> CheckR
     return CheckResult(not blocks_entries, f"{max_loss_pct:g}", f"{loss_pct_of(desk.breakers, breaker_name):.4f}")
 
 
-def _check_restricted_list(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_restricted_list(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail an entry in an instrument that the setting `risk.restricted` forbids."""
     return CheckResult(is_passed=False) if entry.instrument.spec.is_among(desk.limits.restricted) else None
 
 
-def _check_shortable(_: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_shortable(_: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail a short entry in an instrument that cannot be sold short."""
     return CheckResult(is_passed=False) if entry.params.side < 0 and not entry.instrument.spec.shortable else None
 
 
-def _check_trading_hours(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_trading_hours(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail an entry outside the hours in which its instrument may be entered, and say when they begin."""
     hours = entry.instrument.entry_hours
     if not hours or hours.is_open(desk.now):
@@ -152,14 +163,14 @@ def _check_trading_hours(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     return CheckResult(is_passed=False, value=f"opens in {minutes} min")
 
 
-def _check_min_price(desk: Desk, entry: OrderIntent) -> CheckResult:
+def check_min_price(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that the last price is at least one tick."""
     tick = entry.instrument.spec.at(desk.now).tick_size or FINEST_TICK
     last_price = entry.instrument.market.price
     return CheckResult(last_price >= float(tick), tick, last_price)
 
 
-def _check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
+def check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that the last price is recent enough, in seconds of trading time."""
     market = entry.instrument.market
     clock = entry.instrument.clock
@@ -181,7 +192,7 @@ def _check_price_age(desk: Desk, entry: OrderIntent) -> CheckResult:
     return CheckResult(age_s <= max_age_s, max_age_s, age_s)
 
 
-def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail a foreign entry if a currency pair that converts it to the book's currency has no recent price."""
     oldest_allowed_at = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
     currency = desk.rates.currency(entry.instrument.index)
@@ -197,14 +208,14 @@ def _check_exchange_rate(desk: Desk, entry: OrderIntent) -> CheckResult | None:
 # Price collars
 
 
-def _check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+def check_last_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_last_bps` basis points of the last price."""
     return _check_collar(
         desk.limits, entry, exact(entry.instrument.market.price), desk.decimal_limits["collar_last_bps"], desk.now
     )
 
 
-def _check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
+def check_mid_price_collar(desk: Desk, entry: OrderIntent) -> CheckResult:
     """Check that an entry's price is within `collar_mid_bps` basis points of the middle between bid and ask."""
     return _check_collar(
         desk.limits,
@@ -287,7 +298,7 @@ def collar_price(desk: Desk, instrument: InstrumentState, params: OrderParams) -
 # The stop and the take-profit
 
 
-def _check_stop_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_stop_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail an entry whose price is already at or beyond its stop."""
     stop_price = entry.stop.price if entry.stop else None
     entry_price = entry.execution_style_limit or entry.leg.price
@@ -296,7 +307,7 @@ def _check_stop_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
     return None
 
 
-def _check_stop_above_zero(_: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_stop_above_zero(_: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail a long entry whose stop would lie at or below zero, where it could never trigger."""
     stop_distance = entry.stop.distance if entry.stop else None
     leg = entry.leg
@@ -305,7 +316,7 @@ def _check_stop_above_zero(_: Desk, entry: OrderIntent) -> CheckResult | None:
     return None
 
 
-def _check_take_profit_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_take_profit_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | None:
     """Fail an entry whose price is already beyond its take-profit."""
     take_profit_price = entry.take_profit.price if entry.take_profit else None
     leg = entry.leg
@@ -314,7 +325,7 @@ def _check_take_profit_not_passed(_: Desk, entry: OrderIntent) -> CheckResult | 
     return None
 
 
-def _check_entry_reward(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_entry_reward(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check an entry against `min_reward_to_risk`. A futures roll is exempt, since it passed when it opened."""
     instrument = entry.instrument
     if instrument.trade and instrument.trade.pending_roll:
@@ -352,7 +363,7 @@ def check_reward_to_risk(
     return CheckResult(is_passed, figure(min_ratio), figure(reward / (risk or tick)))
 
 
-def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check that a position with isolated margin would be far enough from its liquidation price, in percent."""
     instrument = entry.instrument
     spec = instrument.spec
@@ -381,7 +392,7 @@ def _check_liquidation_distance(desk: Desk, entry: OrderIntent) -> CheckResult |
 # Counts
 
 
-def _check_entries_today(desk: Desk, _: OrderIntent) -> CheckResult:
+def check_entries_today(desk: Desk, _: OrderIntent) -> CheckResult:
     """Check that today's approved entries leave room for one more."""
     is_same_day = desk.now < desk.risk_state.day_end
     count = desk.risk_state.entries_today if is_same_day else 0
@@ -389,14 +400,14 @@ def _check_entries_today(desk: Desk, _: OrderIntent) -> CheckResult:
     return CheckResult(count < max_count, max_count, count)
 
 
-def _check_working_entries(desk: Desk, _: OrderIntent) -> CheckResult:
+def check_working_entries(desk: Desk, _: OrderIntent) -> CheckResult:
     """Check that the book's working entries leave room for one more."""
     count = len(desk.open_entries)
     max_count = desk.decimal_limits["max_open_orders"]
     return CheckResult(count < max_count, max_count, count)
 
 
-def _check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
+def check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     """Check that the book's positions leave room for one more, if this entry would open one."""
     if not slots.needs_slot(desk.limits, entry.instrument):
         return None
@@ -405,43 +416,21 @@ def _check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     return CheckResult(count < max_count, max_count, count)
 
 
-CHECKS: tuple[PreTradeCheck, ...] = (
-    PreTradeCheck("breaker", "max_daily_loss_pct", partial(_check_loss_breaker, "daily_loss")),
-    PreTradeCheck("breaker", "max_drawdown_pct", partial(_check_loss_breaker, "drawdown")),
-    PreTradeCheck("restricted", "restricted", _check_restricted_list),
-    PreTradeCheck("not shortable", "", _check_shortable),
-    PreTradeCheck("the venue is closed", "hours", _check_trading_hours),
-    PreTradeCheck("stale price", "max_price_age_s", _check_price_age),
-    PreTradeCheck("price below one tick", "tick_size", _check_min_price),
-    PreTradeCheck("no exchange rate", "", _check_exchange_rate),
-    PreTradeCheck("outside the price collar", "collar_last_bps", _check_last_price_collar),
-    PreTradeCheck("outside the price collar", "collar_mid_bps", _check_mid_price_collar),
-    PreTradeCheck("the price has passed the stop", "stop_price", _check_stop_not_passed),
-    PreTradeCheck("the stop is too wide", "stop_distance", _check_stop_above_zero),
-    PreTradeCheck("the price has passed the take-profit", "take_profit_price", _check_take_profit_not_passed),
-    PreTradeCheck("too little reward for the risk", "min_reward_to_risk", _check_entry_reward),
-    PreTradeCheck("too close to liquidation", "min_liquidation_distance_pct", _check_liquidation_distance),
-)
-"""The checks of a single entry, in order. An entry that fails one asks for no headroom."""
-COUNTS: tuple[PreTradeCheck, ...] = (
-    PreTradeCheck("too many orders", "max_orders_per_day", _check_entries_today),
-    PreTradeCheck("too many open orders", "max_open_orders", _check_working_entries),
-    PreTradeCheck("too many positions", "max_positions", _check_position_count),
-)
-"""The checks that count entries. They are applied last, as each is approved."""
-
-
 def enabled_entry_checks(desk: Desk) -> list[PreTradeCheck]:
-    """Return the rows of `CHECKS` that the book's settings turn on."""
-    return _enabled(desk.book, desk.limits, CHECKS)
+    """Return the book's checks of a single entry, in order. An entry that fails one asks for no headroom."""
+    return _enabled(desk, [row for row in CHECKS if not row.counts])
 
 
 def enabled_count_checks(desk: Desk) -> list[PreTradeCheck]:
-    """Return the rows of `COUNTS` that the book's settings turn on."""
-    return _enabled(desk.book, desk.limits, COUNTS)
+    """Return the book's checks that count entries. They are applied last, as each entry is approved."""
+    return _enabled(desk, [row for row in CHECKS if row.counts])
 
 
-def _enabled(book: Book, limits: RiskSettings, checks: tuple[PreTradeCheck, ...]) -> list[PreTradeCheck]:
-    """Return the checks whose setting is not empty. A check without a setting is always on."""
-    settings = asdict(book.breakers) | asdict(limits)
-    return [check for check in checks if settings.get(check.limit, True) not in (None, (), {})]
+def _enabled(desk: Desk, rows: list[CheckRow]) -> list[PreTradeCheck]:
+    """Return the checks whose setting is not empty, each with its function. A check without a setting is always on."""
+    settings = asdict(desk.book.breakers) | asdict(desk.limits)
+    return [
+        PreTradeCheck(row.reason.code, row.limit, globals()[row.function])
+        for row in rows
+        if settings.get(row.limit, True) not in (None, (), {})
+    ]

@@ -17,7 +17,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.orders.requests import is_exit_final
-from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, retry_bars, when_retried
+from quorum.agents.policy.rejections import EXIT_BARS, Rejection, retry_bars
 from quorum.agents.policy.sizing import expiry_before_close, fill_timeout_s
 from quorum.agents.risk.checks import all_failed_checks, collar_price
 from quorum.agents.risk.headroom import ApprovedSize
@@ -28,6 +28,8 @@ from quorum.agents.state.risk import Deferral
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, exact, plain
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
+from quorum.schemas.book.check_row import When
+from quorum.schemas.book.pre_trade import when_retried
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.fields import LATEST_NS
 

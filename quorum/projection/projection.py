@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.policy.rejections import When, when_retried
 from quorum.ledger.corporate_actions import price_after_split, restated
 from quorum.ledger.money import ZERO, add, plain, subtract
 from quorum.ledger.triggers import level_of
@@ -19,6 +18,8 @@ from quorum.projection.handlers import handlers_of
 from quorum.projection.resting_orders import RestingPlacement, resting, track
 from quorum.projection.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.check_row import When
+from quorum.schemas.book.pre_trade import when_retried
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import PAYMENTS

@@ -4,6 +4,7 @@ from typing import Annotated, Literal, get_type_hints
 
 from msgspec import Meta
 
+from quorum.schemas.book.check_row import CheckRow, Reason, When
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import (
@@ -26,6 +27,12 @@ Collar = Annotated[float, within(0.01, 5_000)]
 USUAL_PRICE_AGE_S = 300
 ENTRY_S = 4
 """Time to allow for an entry and its stop. They take about five calls, and an executor makes one at a time."""
+_OUTSIDE_COLLAR = Reason(
+    "outside the price collar",
+    When.NEXT_BAR,
+    "the order is outside the price collar",
+    needs="a price nearer to a fresh market price",
+)
 
 
 class Group(Section, frozen=True, kw_only=True):
@@ -73,7 +80,15 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Multiply the size of an entry by the vote's confidence, and by the voters' size hint if they give one."""
     max_position_pct: Percent | None = None
     """Maximum notional of the position in one instrument, in percent of equity."""
-    max_positions: Count | None = None
+    max_positions: Annotated[
+        Count | None,
+        CheckRow(
+            "check_position_count",
+            Reason("too many positions", When.LATER, "too many positions are open", needs="fewer open positions"),
+            rank=30,
+            counts=True,
+        ),
+    ] = None
     """Maximum number of symbols that are held or have a working entry. Under it, a signal gets a whole position or
     waits, and is never cut to the room that others leave. Without `order_pct`, 4 means positions of 25 % each."""
     max_exposure_pct: Percent | None = None
@@ -97,31 +112,107 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Maximum initial margin of all perpetuals and futures, in percent of equity."""
     max_maintenance_margin_pct: Percent | None = None
     """Maximum maintenance margin of all perpetuals and futures, in percent of equity."""
-    min_liquidation_distance_pct: PercentOfAll | None = None
+    min_liquidation_distance_pct: Annotated[
+        PercentOfAll | None,
+        CheckRow(
+            "check_liquidation_distance",
+            Reason(
+                "too close to liquidation",
+                When.LATER,
+                "the position would be too close to liquidation",
+                needs="less leverage",
+            ),
+            rank=150,
+        ),
+    ] = None
     """Adverse price move that the account must be able to survive without liquidation, in percent. The move is assumed
     to hit all perpetuals and futures at once."""
-    min_reward_to_risk: Weight | None = None
+    min_reward_to_risk: Annotated[
+        Weight | None,
+        CheckRow(
+            "check_entry_reward",
+            Reason(
+                "too little reward for the risk",
+                When.LATER,
+                "the reward is too small for the risk",
+                needs="a farther target or a nearer stop",
+            ),
+            rank=140,
+        ),
+    ] = None
     """Minimum ratio of an entry's take-profit distance to its stop-loss distance. If this is set, an entry that lacks a
     take-profit or a stop is rejected."""
-    collar_last_bps: Collar | None = None
+    collar_last_bps: Annotated[
+        Collar | None,
+        CheckRow("check_last_price_collar", _OUTSIDE_COLLAR, rank=90),
+    ] = None
     """Maximum distance of an entry's price from the last price, in basis points. A market entry is then sent as a limit
     order at that distance (except to MetaTrader), so it cannot fill further away."""
-    collar_mid_bps: Collar | None = None
+    collar_mid_bps: Annotated[
+        Collar | None,
+        CheckRow("check_mid_price_collar", _OUTSIDE_COLLAR, rank=100),
+    ] = None
     """Maximum distance of an entry's price from the mid price, in basis points. If this is set, an entry is also
     rejected when there is no fresh quote."""
-    hours: dict[str, TradingHours] = {}
+    hours: Annotated[
+        dict[str, TradingHours],
+        CheckRow(
+            "check_trading_hours",
+            Reason("the venue is closed", When.OPEN, needs="a signal within trading hours"),
+            rank=50,
+            findings="it {value}",
+        ),
+    ] = {}
     """Hours in which you allow entries, by venue. Entries at other times are rejected, while exits and stops keep
     working. To say when the market itself is open, use the instrument's `calendar`."""
-    restricted: Names = ()
+    restricted: Annotated[
+        Names,
+        CheckRow(
+            "check_restricted_list",
+            Reason(
+                "restricted",
+                When.EVENT,
+                "the instrument is on the restricted list",
+                needs="an instrument that is not on the restricted list",
+            ),
+            rank=30,
+            findings="",
+        ),
+    ] = ()
     """Instruments in which nothing may be opened. Open positions keep their stops and exits. A symbol without `@venue`
     covers every venue."""
-    max_open_orders: Count | None = None
+    max_open_orders: Annotated[
+        Count | None,
+        CheckRow(
+            "check_working_entries",
+            Reason("too many open orders", When.NEXT_BAR, "too many orders are open", needs="fewer open orders"),
+            rank=20,
+            counts=True,
+        ),
+    ] = None
     """Maximum number of entry orders that may be open at once. Exits, stops and take-profits do not count."""
     max_order_notional: Money | None = None
     """Maximum notional of one entry order, in the book's currency."""
-    max_orders_per_day: Count | None = None
+    max_orders_per_day: Annotated[
+        Count | None,
+        CheckRow(
+            "check_entries_today",
+            Reason(
+                "too many orders", When.LATER, "there were too many orders that day", needs="fewer entries that day"
+            ),
+            rank=10,
+            counts=True,
+        ),
+    ] = None
     """Maximum number of entry orders per trading day. Without a calendar, days change at midnight UTC."""
-    max_price_age_s: Seconds = USUAL_PRICE_AGE_S
+    max_price_age_s: Annotated[
+        Seconds,
+        CheckRow(
+            "check_price_age",
+            Reason("stale price", When.NEXT_BAR, "the price is stale", needs="a newer price"),
+            rank=60,
+        ),
+    ] = USUAL_PRICE_AGE_S
     """Maximum age of the last price on which an entry may be based, in seconds. The age counts from the price's
     timestamp at its source. An unfilled entry expires when its price reaches this age, but not before two bars have
     passed. A bar that arrives more than a minute late also counts as stale. To accept a delayed feed, take 300 or the

@@ -1,4 +1,4 @@
-"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker and an exit."""
+"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker, an exit and a risk check."""
 
 import json
 import os
@@ -14,15 +14,18 @@ import pytest
 
 from deploy.reference import documents
 from quorum.agents.goals.moves import ANY_PRICE, Tighten
+from quorum.projection.wording.reasons import because
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
+from quorum.schemas.events.operations import AlertRaised
 from tests.support.agents.answers import filled, wants
 from tests.support.agents.breakers import Stage
-from tests.support.agents.builders import BTC, ETH, bar, make_book, make_input
+from tests.support.agents.builders import BTC, ETH, bar, make_book, make_input, rules
 from tests.support.agents.position import Position
+from tests.support.agents.pretrade import outcome, scene_with
 from tests.support.agents.scene import all_of, only
 from tests.support.architecture.tree import ROOT
 
@@ -30,18 +33,20 @@ EXAMPLE = re.compile(r"```python\n# (\S+\.py)(?:, in (\w+))?\n(.*?)```", re.DOTA
 
 
 @pytest.mark.slow
-def test_a_breaker_and_an_exit_need_only_the_examples(tmp_path: Path) -> None:
+def test_a_breaker_an_exit_and_a_check_need_only_the_examples(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "quorum", tmp_path / "quorum", ignore=shutil.ignore_patterns("static", "*.nb?"))
     examples = EXAMPLE.findall((ROOT / "CONTRIBUTING.md").read_text("utf-8"))
-    assert [(ROOT / name).exists() for name, _, _ in examples] == [True, True, False, True]
+    assert [(ROOT / name).exists() for name, _, _ in examples] == [True, True, False, True, True, True]
     for name, section, code in examples:
         path = tmp_path / "quorum" / name
         if section:
             head = re.compile(rf'class {section}\(.*?""".*?"""\n|def {section}\(.*?:\n', re.DOTALL)
             text = head.sub(rf"\g<0>{indent(code, '    ')}", path.read_text("utf-8"))
-        path.write_text(text if section else code, "utf-8")
+        else:
+            text = f"{path.read_text('utf-8')}\n\n{code}" if path.exists() else code
+        path.write_text(text, "utf-8")
     script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exits(); read_the_reference()"
-    script += "; use_the_exit_with_state()"
+    script += "; use_the_exit_with_state(); use_the_check()"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, env=environment, check=True)
 
@@ -99,6 +104,17 @@ def use_the_exit_with_state() -> None:
     assert position.trade_at(101) == []
     position.use(both)
     assert [position.trade_at(101) for _ in range(2)] == [[], ["early exit 100"]], "it has started again"
+
+
+def use_the_check() -> None:
+    assert outcome(scene_with({"min_price": 100}).send(wants(1, "long"))) == "100"
+    scene = scene_with({"min_price": 101})
+    rejection = only(TradeRejected, scene.send(wants(1, "long")))
+    assert (rejection.reason, rejection.limit, rejection.value) == ("too cheap", "min_price", "100")
+    assert because(rejection.reason, rejection.limit) == "the price is too low (min_price)"
+    assert not scene.send(bar(2, 102.0)), "it is tried again later, and not with the next bar"
+    assert only(AlertRaised, scene.send(rules(2, min_price=50))).refuses
+    assert "| too cheap | `min_price` | after an hour" in documents()["reference/settings.md"]
 
 
 def read_the_reference() -> None:

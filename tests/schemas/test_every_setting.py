@@ -20,6 +20,7 @@ def test_every_setting_has_a_case():
     assert [path for path in CASES if path not in settings] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", CASES)
 def test_a_setting_acts_or_is_refused(setting):
     assert list(faults_of(setting, CASES[setting])) == []
@@ -33,6 +34,7 @@ OF_POSITIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", OF_POSITIONS)
 def test_a_setting_acts_on_a_portfolio_or_is_refused(setting):
     assert not is_ignored_with(setting, CASES[setting], PORTFOLIO)

@@ -12,7 +12,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.policy.rejections import RETRY_S, When, when_retried
+from quorum.agents.policy.rejections import RETRY_S
 from quorum.display.formats import moment, span
 from quorum.market.calendar import calendar_of
 from quorum.projection.state import BookState, InstrumentStatus
@@ -22,6 +22,8 @@ from quorum.projection.wording.checks import checks_of, findings, is_remainder
 from quorum.projection.wording.describe import describe, describe_neighbour, setting_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.check_row import When
+from quorum.schemas.book.pre_trade import CHECKS, reason_of, when_retried
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import (
     BreakerTripped,
@@ -323,46 +325,7 @@ def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int
 
 
 NOTHING_BLOCKS = "Nothing in the log blocks an entry. The book decides again when the next bar closes."
-NEEDS = {
-    "breaker": "the breaker to reset",
-    "paused": "an operator to resume the book",
-    "kill switch": "an operator to resume the book",
-    "stale price": "a newer price",
-    "no exchange rate": "a recent price of the pair that converts its currency",
-    "volatility is not measured yet": "more bars",
-    "the price stands still": "a price that moves",
-    "waiting for an exit to make room": "an exit in another instrument to fill",
-    "the position has changed since": "a confirmation before the position changed",
-    "new settings": "a confirmation before the settings changed",
-    "the instrument is closing": "an instrument without `closing: true`",
-    "price below one tick": "a higher price",
-    "too many orders": "fewer entries that day",
-    "too many open orders": "fewer open orders",
-    "too many positions": "fewer open positions",
-    "no room for a whole position": "more free cash or exposure",
-    "too small": "a size of at least one lot and `min_notional`",
-    "risk rule": "your risk check in `risk.code` to allow it",
-    "not shortable": "an instrument with `shortable: true`",
-    "not in the universe": "a member of the universe",
-    "not the current contract": "the current contract",
-    "the price has passed the stop": "a price that had not reached the stop",
-    "the price has passed the take-profit": "a price that had not reached the target",
-    "declined": "a person's consent",
-    "not confirmed in time": "a person's consent within `risk.confirm_within_s`",
-    "restricted": "an instrument that is not on the restricted list",
-    "the venue is closed": "a signal within trading hours",
-    "the trading day is ending": "a signal earlier in the day",
-    "outside the price collar": "a price nearer to a fresh market price",
-    "too close to liquidation": "less leverage",
-    "no equity is left": "smaller positions before",
-    "the stop is too wide": "a nearer stop, or a smaller position if its risk was the limit",
-    "too little reward for the risk": "a farther target or a nearer stop",
-    "too few similar trades": "more similar trades, or a higher rag.first_trades",
-    "similar trades lost": "more wins among similar trades",
-    "losing pattern": "a situation that this lesson does not cover",
-}
-"""What a refused entry would have needed, other than a looser limit. Every reason for a refusal has an entry."""
-_COUNTED_BEFORE = ("max_orders_per_day", "max_open_orders", "max_positions")
+_COUNTED_BEFORE = frozenset(check.limit for check in CHECKS if check.counts)
 """Limits whose logged value leaves out the refused entry."""
 _RECENT_TRIPS = 500
 
@@ -458,7 +421,7 @@ def _of_refusal(timeline: Timeline, event: TradeRejected) -> list[Shortfall]:
 
 
 def _as_logged(check: Checked) -> Shortfall:
-    needed = NEEDS.get(check.reason, f"no “{check.reason}”")
+    needed = reason_of(check.reason).needs
     if check.limit == "backlog":
         needed = "the book to catch up with its backlog"
     limit = setting_of(check.limit) or check.limit
@@ -493,7 +456,7 @@ def _of_breaker(timeline: Timeline, event: TradeRejected, check: Checked) -> Sho
     measured = [float(each.value) for each in event.checks if each.value and setting_of(each.limit) == lack.limit]
     for trip in reversed(timeline.up_to(event.seq, _RECENT_TRIPS, (BreakerTripped,))):
         if setting_of(trip.rule) == lack.limit and trip.key in (event.book, event.instrument) and not trip.reason:
-            reset = lack.needed if trip.until else NEEDS["paused"]
+            reset = lack.needed if trip.until else reason_of("paused").needs
             value = max([trip.value, *measured])
             needed = f"{reset}, or a limit above {value:g}, which may have tripped later"
             return _short_of(needed, lack.limit, trip.limit, value)

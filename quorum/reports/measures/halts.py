@@ -6,13 +6,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.policy.rejections import When, when_retried
 from quorum.display.formats import day, iso, parse_iso
 from quorum.projection.handlers import handlers_of
 from quorum.projection.projection import Projection
 from quorum.projection.wording.reasons import because
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.check_row import When
+from quorum.schemas.book.pre_trade import when_retried
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import HALTING, BreakerReset, BreakerTripped, TradeApproved, TradeRejected

@@ -5,13 +5,15 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from quorum.agents.policy.rejections import NOT_SHORTABLE, VETOED, When, when_retried
+from quorum.agents.policy.rejections import NOT_SHORTABLE, VETOED
 from quorum.agents.policy.sizing import SCALINGS
 from quorum.projection.wording.describe import setting_of
 from quorum.projection.wording.reasons import because
 from quorum.runs.caveat import Caveat, Remedy, first_values
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.check_row import When
 from quorum.schemas.book.model import model_of
+from quorum.schemas.book.pre_trade import when_retried
 from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeRejected

@@ -8,8 +8,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from quorum.agents.policy.rejections import when_retried
-from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.agents.risk.limits import limits_of
 from quorum.ledger.margin import MarkedPosition, cushion
 from quorum.projection.wording.describe import describe
@@ -235,10 +233,7 @@ def test_losses_are_measured_against_their_breakers(limit: str, price: float, va
 
 def test_the_docs_have_the_table() -> None:
     text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text(encoding="utf-8")
-    rejecting, reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[:2]
-    documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| (.+) \|$", rejecting, re.MULTILINE)
-    rows = (*CHECKS, *COUNTS)
-    assert documented == [(why, limit, when_retried(why).name.lower().replace("_", " ")) for why, limit, _ in rows]
+    reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[0]
     names = re.findall(r"^\| `(\w+)` \|", reducing, re.MULTILINE)
     risk = dict.fromkeys({*names} - {"leverage"}, 50) | group(50) | {"max_quantity": {BTC: 1}}
     applied = (limit.name.partition(".")[0] for limit in limits_of(scene_with(risk, CROSS).desk))

@@ -1,12 +1,15 @@
 """The checks on an entry's prices, on both sides of the market. The last price is 100."""
 
+import re
 from decimal import Decimal
 
 import pytest
 
-from quorum.agents.policy.rejections import RECONSIDERED
-from quorum.agents.risk.checks import CHECKS, COUNTS, PreTradeCheck
+from quorum.agents.policy.rejections import DAY_IS_ENDING, NO_MEMBER, NO_ROOM, NOT_CURRENT, VETOED, WAITING_FOR_EXITS
+from quorum.agents.risk import checks
 from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.book.check_row import CheckRow
+from quorum.schemas.book.pre_trade import CHECKS, REASONS
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import TradeApproved
 from tests.support.agents.answers import wants
@@ -14,6 +17,7 @@ from tests.support.agents.builders import BTC, at, bar, clock, quote
 from tests.support.agents.pretrade import outcome, scene_with
 from tests.support.agents.scene import only
 from tests.support.agents.trading import rejection_of
+from tests.support.architecture.tree import ROOT
 
 BOTH_SIDES = pytest.mark.parametrize("sign", [1, -1])
 
@@ -60,10 +64,20 @@ def test_a_bar_may_be_a_minute_late_plus_what_is_allowed_for_a_delayed_feed(
     assert outcome(answers) == expected
 
 
-@pytest.mark.parametrize("check", [*CHECKS, *COUNTS], ids=lambda check: check.limit or check.reason)
-def test_a_check_names_its_setting_and_when_it_is_tried_again(check: PreTradeCheck) -> None:
-    """A mistyped setting would leave the check always on, and an unknown reason would be retried only an hour later."""
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.limit or check.reason.code)
+def test_a_check_names_its_setting_and_its_function(check: CheckRow) -> None:
+    """A mistyped setting would leave the check always on."""
     settings = *RiskSettings.__struct_fields__, *BreakerSettings.__struct_fields__
-    always_on = "", "hours", "tick_size", "stop_price", "stop_distance", "take_profit_price"
+    always_on = "", "tick_size", "stop_price", "stop_distance", "take_profit_price"
     assert check.limit in (*settings, *always_on)
-    assert check.reason in RECONSIDERED
+    assert callable(getattr(checks, check.function))
+    assert REASONS[check.reason.code] == check.reason, "two rows word one reason differently"
+
+
+def test_every_reason_that_the_desk_writes_has_a_row() -> None:
+    """One without would be retried only an hour later, and have no words."""
+    sources = "".join(path.read_text("utf-8") for path in (ROOT / "agents").rglob("*.py"))
+    written = set(re.findall(r'(?:\bRejection\(\s*|cancel_all\(desk, \w+, )"([^"]+)"', sources))
+    named = {WAITING_FOR_EXITS, NO_ROOM, DAY_IS_ENDING, NO_MEMBER, NOT_CURRENT, VETOED}
+    assert len(written) > 10
+    assert (written | named) - REASONS.keys() == set()

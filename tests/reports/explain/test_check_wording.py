@@ -1,14 +1,14 @@
 """Every kind of rejection that the desk logs reads as a sentence, wherever it is shown."""
 
 import re
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 
-from quorum.agents.policy.rejections import Reason
-from quorum.agents.risk.checks import CHECKS, COUNTS
 from quorum.projection.wording.checks import describe_check, describe_rejection
 from quorum.projection.wording.reasons import because
+from quorum.schemas.book.check_row import CheckRow, When
+from quorum.schemas.book.pre_trade import CHECKS, REASONS
 from quorum.schemas.events.decisions import Checked, TradeRejected
 from tests.support.agents.backtests import event
 
@@ -64,8 +64,17 @@ def rejected(reason: str, limit: str, limit_value: str, value: str, *checks: Che
     return event(TradeRejected, 0, instrument="A", proposal="p", **logged)
 
 
-def test_every_check_is_listed() -> None:
-    assert {(reason, limit) for reason, limit, _ in CHECKS + COUNTS} <= {(row[0], row[1]) for row in ROWS}
+@pytest.mark.parametrize(
+    "check", [check for check in CHECKS if check.limit and check.findings is None], ids=lambda check: check.limit
+)
+def test_a_check_with_a_limit_says_that_and_its_value(check: CheckRow) -> None:
+    assert re.search(
+        rf"\({check.limit} is 4, .* 5\)$", describe_rejection(rejected(check.reason.code, check.limit, "4", "5"))
+    )
+
+
+def test_every_refusal_says_what_it_needed() -> None:
+    assert [code for code, reason in REASONS.items() if not reason.needs and reason.retry is not When.NOT_REFUSED] == []
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row[0]} {row[1]}")
@@ -80,7 +89,7 @@ def test_a_limit_without_room_is_measured_in_its_own_unit() -> None:
     assert describe_check(Checked(limit="leverage", limit_value="0", value="45")).endswith("measured 45 % of equity")
 
 
-@pytest.mark.parametrize("reason", get_args(Reason))
+@pytest.mark.parametrize("reason", REASONS)
 def test_a_reason_is_a_clause_that_names_only_a_limit_which_can_be_set(reason: str) -> None:
     verbs = "is|are|were|has|have|must|would|stands|forbids|matches|lost|takes|awaits|declined|confirmed|was|vetoed"
     for limit in {"", *(row[1] for row in ROWS if row[0] == reason)}:

@@ -5,10 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.policy.rejections import RECONSIDERED, When
 from quorum.projection.timeline.run_loader import add_events
 from quorum.projection.timeline.timeline import Timeline
-from quorum.reports.explain.why_not import NEEDS, Miss, why_not
+from quorum.reports.explain.why_not import Miss, why_not
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote
@@ -37,10 +36,6 @@ def refused(minutes: int, reason: str, *measured: str) -> Event:
     fields = dict(zip(("limit", "limit_value", "value"), measured, strict=False))
     rejection = event(TradeRejected, BTC, minutes, instrument=BTC, proposal="p", reason=reason, **fields)
     return replace(rejection, id=str(minutes))
-
-
-def test_every_refusal_says_what_it_needed() -> None:
-    assert {reason for reason, when in RECONSIDERED.items() if when is not When.NOT_REFUSED} <= NEEDS.keys()
 
 
 def test_the_nearest_of_each_kind_comes_first() -> None:

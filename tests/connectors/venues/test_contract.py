@@ -9,13 +9,15 @@ from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_alpaca import AlpacaVenue
 from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
-from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import ThrottledError, VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.faults import Fault
-from tests.support.connectors.venues.rig import Rig
+from tests.support.connectors.venues.rig import Rig, ccxt_rig
 from tests.support.connectors.venues.rigs import RIGS, TIERED
+
+THROUGH_CCXT = [case for name, case in TIERED.items() if RIGS[name].func is ccxt_rig]
+"""Only ccxt reports the rate limits of reads."""
 
 
 @pytest.fixture(params=TIERED.values())
@@ -152,9 +154,8 @@ def test_a_failed_lookup_does_not_mean_not_found(rig: Rig) -> None:
             rig.venue.find(rig.order())
 
 
+@pytest.mark.parametrize("rig", THROUGH_CCXT, indirect=True)
 def test_a_rate_limit_is_told_from_other_failures(rig: Rig) -> None:
-    if not isinstance(rig.venue, CcxtVenue):
-        pytest.skip("only ccxt reports the rate limits of reads")
     rig.faults.inject("rate_limit", "orders")
     with pytest.raises(ThrottledError):
         rig.venue.open_orders(rig.instrument)

@@ -5,8 +5,7 @@ from hashlib import sha256
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.migrations.codes import code_of
-from quorum.schemas.migrations.v0_6.refusals import refusal_code
+from quorum.schemas.migrations.codes import code_of, refusal_code
 
 DUPLICATE = "duplicate"
 """The same event was accepted before, so nothing is lost."""

@@ -104,8 +104,22 @@ _WORKER_CODES = {
     "the book warms up on live bars": "history_unavailable",
     r"\S+: the price went .* its prices are held back": "prices_held",
     r"\S+: its prices of \S+ are no longer held back": "prices_released",
+    r"\S+: the price went ": "split_ruled_out",
+    r"\S+: the split of ": "split_revised",
+    r"\S+: the dividend of ": "dividend_revised",
+    r"\S+: a book follows only .* before that day": "unfollowed_action_announced",
+    r"\S+: a book follows only ": "unfollowed_action_due",
+    r"\S+: no splits or dividends are fetched": "actions_not_fetched",
+    r"\S+: \S+ does not answer requests for corporate actions": "actions_unavailable",
+    r"\S+: the bars from ": "bars_missing",
+    r"\S+: the bar of ": "bar_widened",
+    "IB finds no contract": "contract_unknown",
+    r"the source \S+ works again": "source_recovered",
+    ".* may be missing, because ": "source_failing",
+    ".* have been silent for ": "stream_silent",
+    ".* arrive again": "stream_recovered",
 }
-"""A worker's sentence may quote outside text, but never at its start."""
+"""A worker's sentence may quote outside text, but never at its start. No code that is found further in has a route."""
 
 
 def alert_code(text: str, *, is_from_desk: bool, is_refusal: bool) -> str:

@@ -110,8 +110,8 @@ class EventLog(BookLog):
         """Return a new publisher. `clock` returns the time of writing, in ns."""
 
     @abstractmethod
-    def submit(self, command: Command, until: float) -> CommandOutcome:
-        """Write a command, and wait until it is journaled or refused. `until` is a `time.monotonic()` deadline."""
+    def submit(self, command: Command) -> Callable[[float], CommandOutcome]:
+        """Write a command. Return a function that waits until it is journaled or refused, or until a monotonic time."""
 
     # Reading
 

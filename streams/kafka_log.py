@@ -96,8 +96,8 @@ class KafkaLog(EventLog):
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> KafkaPublisher:
         return KafkaPublisher(self.kafka, clock)
 
-    def submit(self, command: Command, until: float) -> CommandOutcome:
-        """Publish a command, and wait until it is journaled or refused, or until the monotonic time `until`."""
+    def submit(self, command: Command) -> Callable[[float], CommandOutcome]:
+        """Publish a command, and return the function that waits for its outcome. Raises KafkaError if unsent."""
         # The outcome will appear after the present ends of the journal and of the dead letters.
         try:
             bounds = bounds_of(self.kafka, [(JOURNAL, partition_of(command.key)), (DEAD_LETTERS, 0)])
@@ -109,11 +109,16 @@ class KafkaLog(EventLog):
         try:
             self.publisher().publish([command])
         except UnconfirmedError as error:
-            return CommandOutcome(watch_error=str(error))
-        try:
-            return self._await_outcome(command, ends, until)
-        except self.errors as error:
-            return CommandOutcome(watch_error=str(error))
+            unknown = CommandOutcome(watch_error=str(error))
+            return lambda _: unknown
+
+        def await_outcome(until: float) -> CommandOutcome:
+            try:
+                return self._await_outcome(command, ends, until)
+            except self.errors as error:
+                return CommandOutcome(watch_error=str(error))
+
+        return await_outcome
 
     def _await_outcome(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
         """Read the journal and the dead letters from the offsets `starts`, and return the outcome of a command.

@@ -15,8 +15,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.files.user_folders import BOOK_LOG, log_folders
-from quorum.runtime.namesakes import most_active
+from quorum.files.user_folders import BOOK_LOG, books_folder, is_books_folder_stated, log_folders
+from quorum.runtime.namesakes import most_active, outranking
 from quorum.schemas.errors import QuorumError
 from quorum.streams.transports.embedded.activity import activity_in_folder
 
@@ -134,7 +134,7 @@ class LocalBooks:
         for folder in self._folders or log_folders():
             if not self._only or folder.name in self._only:
                 by_name[folder.name].append(folder)
-        meant = {name: most_active(x, activity_in_folder) if len(x) > 1 else x for name, x in by_name.items()}
+        meant = {name: _meant_among(folders) for name, folders in by_name.items()}
         self.ambiguous = {name for name, folders in meant.items() if len(folders) > 1}
         return [folders[0] for name, folders in meant.items() if name not in self.ambiguous]
 
@@ -167,6 +167,16 @@ class LocalBooks:
             self.failures[name] = reason
             if book := self.books.pop(name, None):
                 book.event_log.store.close()
+
+
+def _meant_among(folders: list[Path]) -> list[Path]:
+    """Return the folders that a name may mean. A remembered one never stands in for that in QUORUM_PAPER_DIR."""
+    if len(folders) == 1:
+        return folders
+    stated = [folder for folder in folders if is_books_folder_stated() and folder.parent == books_folder().resolve()]
+    if stated:
+        return [*stated, *outranking(stated, folders, activity_in_folder)]
+    return most_active(folders, activity_in_folder)
 
 
 def _with_status(folders: Sequence[Path]) -> Iterator[tuple[Path, os.stat_result]]:

@@ -21,6 +21,14 @@ NOT_TAKEN = 5
 """Exit code: the command is in the journal, but the book's desk has not processed it yet."""
 NOT_CLOSED = 6
 """Exit code: the desk is closing orders and positions, but some are still open."""
+EXIT_CODES = {
+    "done": 0,
+    "refused": QuorumError.exit_code,
+    "sent": NOT_YET,
+    "journaled": NOT_TAKEN,
+    "closing": NOT_CLOSED,
+}
+"""By the status of a command's outcome."""
 
 
 def cluster() -> Kafka:
@@ -70,10 +78,10 @@ def send(event: Command, wait_s: float) -> int:
     event_log = log_of(event.key)
     now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
     done = command(event_log, replace(event, occurred_at=now, observed_at=now), wait_s)
-    sentence = done.sentence(event, wait_s)
+    sentence = done.sentence(event, wait_s, event_log.address)
     if done.status == "refused":
         raise QuorumError(sentence)
     if done.status != "done":
-        fail(printable(sentence), code={"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status])
+        fail(printable(sentence), code=EXIT_CODES[done.status])
     say(sentence)
     return done.seq

@@ -1,7 +1,7 @@
 """Finds a live book among all logs that this machine knows: embedded ones in any folder, and Kafka's.
 
 Every command that addresses a live book calls `log_of` or `live_logs`, and has the option `--log`, which skips the
-search.
+search. Once a variable states a cluster or a folder, a place that is only remembered never gets a command.
 """
 
 import os
@@ -13,15 +13,16 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from importlib.util import find_spec
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import typer
 
 from quorum.cli.printing import tell
-from quorum.files.user_folders import BOOK_LOG, books_folder, kafka_notes, log_folders
+from quorum.files.user_folders import BOOK_LOG, books_folder, is_books_folder_stated, kafka_notes, log_folders
 from quorum.runtime.background import in_background
-from quorum.runtime.namesakes import Activity, most_active
+from quorum.runtime.namesakes import Activity, most_active, outranking
 from quorum.schemas.errors import KafkaError, QuorumError
 
 if TYPE_CHECKING:
@@ -48,6 +49,18 @@ class _Command(NamedTuple):
 class _Candidate(NamedTuple):
     address: str
     activity: Activity
+
+
+class Places(NamedTuple):
+    """The addresses of some logs."""
+
+    folders: list[str]
+    clusters: list[str]
+
+    @property
+    def addresses(self) -> list[str]:
+        """The folders, and then the clusters."""
+        return [*self.folders, *self.clusters]
 
 
 _command = ContextVar[_Command | None]("command", default=None)
@@ -80,10 +93,11 @@ def log_of(book: str) -> EventLog:
     """Return the event log of a live book, or the Kafka on which it would start. Raises QuorumError.
 
     A book that runs wins over a stopped one of the same name, and that over a retired one. The user breaks a tie.
+    A stated place is never passed over for a remembered one.
     """
     command = _command.get() or _Command("", {})
     if book not in command.logs:
-        command.logs[book] = open_log(_named_logs(command.option, book)[0] if command.option else _search(book))
+        command.logs[book] = open_log(named_logs(command.option, book)[0] if command.option else _search(book))
     return command.logs[book]
 
 
@@ -93,7 +107,7 @@ def live_logs() -> list[EventLog]:
     A cluster that cannot be asked is left out with a remark, unless there is nothing else.
     """
     if option := named_log():
-        return list(map(open_log, _named_logs(option)))
+        return list(map(open_log, named_logs(option)))
     folders = list(map(str, log_folders()))
     clusters = known_clusters()
     if not folders and len(clusters) <= 1:
@@ -104,19 +118,76 @@ def live_logs() -> list[EventLog]:
 def known_clusters(book: str = "") -> list[str]:
     """Return the addresses of the clusters that may have a book, or any book.
 
-    They are the one in the environment, or else a broker on this machine, and those on which this user has started it.
+    They are the one in the environment. Without one, they are a broker on this machine, and those on which this user
+    has started the book.
     """
     usual = [KAFKA] if is_kafka_chosen() or _local_broker() in ("ours", "silent") else []
-    noted = [note.address for note in kafka_notes(book)]
+    noted = [address for address in _noted_clusters(book) if _fits_environment(address)]
     if usual and noted:
         noted = [address for address in noted if address != _usual_address()]
-    return list(dict.fromkeys([*usual, *noted]))
+    return [*usual, *noted]
+
+
+def _noted_clusters(book: str) -> list[str]:
+    return list(dict.fromkeys(note.address for note in kafka_notes(book)))
+
+
+def _fits_environment(address: str) -> bool:
+    """Return whether a cluster is the one that the environment states, or it states none.
+
+    `quorum live --kafka HOST` takes the brokers from its option and the namespace from the variable.
+    """
+    if not is_kafka_chosen():
+        return True
+    if os.environ.get("QUORUM_KAFKA_BOOTSTRAP"):
+        return address == _usual_address()
+    return address.partition("/")[2] == os.environ["QUORUM_KAFKA_NAMESPACE"]
+
+
+def own_places(book: str = "") -> Places:
+    """Return the logs that may get a command. If the environment states a place, they are those where it starts books.
+
+    `quorum paper` uses the books folder even if a cluster is stated, so that folder always counts.
+    """
+    if not (is_kafka_chosen() or is_books_folder_stated()):
+        return Places(list(map(str, log_folders(book))), known_clusters(book))
+
+    own_folder = books_folder().resolve()
+    folders = [str(folder) for folder in log_folders(book) if folder.parent == own_folder]
+    noted_here = {note.address for note in kafka_notes(book) if note.path.parent == own_folder}
+    clusters = [each for each in known_clusters(book) if is_kafka_chosen() or each in (KAFKA, *noted_here)]
+    return Places(folders, clusters)
+
+
+def remembered_places(book: str, own: Places) -> Places:
+    """Return the other logs in which this user has started a book, or any book."""
+    own_clusters = {*own.clusters, _usual_address()} if KAFKA in own.clusters and kafka_notes(book) else own.clusters
+    return Places(
+        [str(folder) for folder in log_folders(book) if str(folder) not in own.folders],
+        [address for address in _noted_clusters(book) if address not in own_clusters],
+    )
 
 
 def answering(clusters: Sequence[str]) -> list[str]:
     """Return those clusters that answer within seconds and have Quorum's topics. Remark on those that don't answer."""
     answers = _ask(clusters, _has_books, HURRIED_S)
     return [address for address in clusters if answers.get(address)]
+
+
+def books_on(address: str) -> list[str]:
+    """Return the names of a cluster's books that have not retired. Raises KafkaError."""
+    if not _has_books(address):
+        return []
+    from quorum.schemas.topics import PARTITIONS
+    from quorum.streams.transports.kafka.reading import newest_checkpoint
+    from quorum.streams.workers.sequencer.registry import loaded_registry
+
+    # A book whose settings are lost or unreadable still has its journal, and still takes a kill.
+    event_log = _kafka_log(address)
+    checkpoints = [in_background(partial(newest_checkpoint, event_log.kafka, number)) for number in range(PARTITIONS)]
+    registry = loaded_registry(event_log)
+    names = {book.name for book in registry.books}.union(*(checkpoint.result().seqs for checkpoint in checkpoints))
+    return sorted(names - registry.retired)
 
 
 def open_log(address: str) -> EventLog:
@@ -140,20 +211,53 @@ def is_cluster(address: str) -> bool:
 
 def _search(book: str) -> str:
     """Return the address of the log that a book's name means."""
-    from quorum.streams.transports.embedded.activity import activity_in_folder
+    own = own_places(book)
+    remembered = remembered_places(book, own)
+    if len(own.addresses) <= 1 and not remembered.addresses:
+        return own.addresses[0] if own.addresses else _last_resort(book)
 
-    folders = log_folders(book)
-    clusters = known_clusters(book)
-    if len(addresses := [*map(str, folders), *clusters]) <= 1:
-        return addresses[0] if addresses else _last_resort(book)
+    candidates = _candidates(book, own, PATIENT_S)
+    if not any(candidate.activity == Activity.RUNNING for candidate in candidates):
+        others = outranking(candidates, _candidates(book, remembered, HURRIED_S), attrgetter("activity"))
+        if others:
+            raise _runs_elsewhere(book, own, others)
 
-    local = [_Candidate(str(folder), activity_in_folder(folder)) for folder in folders]
-    runs_here = any(candidate.activity == Activity.RUNNING for candidate in local)
-    remote = _on_clusters(book, clusters, HURRIED_S if runs_here else PATIENT_S)
-    leading = most_active([*local, *remote], lambda candidate: candidate.activity)
+    leading = most_active(candidates, attrgetter("activity"))
     if len(leading) > 1:
         return _chosen_by_user(book, leading)
-    return leading[0].address if leading else clusters[0]
+    if leading:
+        return leading[0].address
+    return own.clusters[0] if own.clusters else _last_resort(book)
+
+
+def _candidates(book: str, places: Places, patience_s: float) -> list[_Candidate]:
+    """Return what a book does in each of these places. Clusters get `patience_s`, unless it runs in a folder."""
+    from quorum.streams.transports.embedded.activity import activity_in_folder
+
+    local = [_Candidate(folder, activity_in_folder(Path(folder))) for folder in places.folders]
+    runs_here = any(candidate.activity == Activity.RUNNING for candidate in local)
+    return [*local, *_on_clusters(book, places.clusters, HURRIED_S if runs_here else patience_s)]
+
+
+def _runs_elsewhere(book: str, own: Places, others: Sequence[_Candidate]) -> QuorumError:
+    """Build the error for a book that does not run where the environment says, but is known in other places."""
+    stated = [_usual_address()] if is_kafka_chosen() else []
+    stated += [str(books_folder())] if is_books_folder_stated() else []
+    elsewhere = [candidate.address for candidate in others]
+    options = " or ".join(map(_as_option, [*own.addresses, *elsewhere]))
+    return QuorumError(
+        f"{book} does not run in {' or '.join(stated)}, which your environment states, but there is a book of that name"
+        f" in {' and in '.join(elsewhere)}; choose with {options}",
+        code="book_elsewhere",
+        stated=stated,
+        elsewhere=elsewhere,
+    )
+
+
+def _as_option(address: str) -> str:
+    """Return the option that chooses a log. A final slash overrules the environment's namespace with none."""
+    lacks_namespace = address.startswith(f"{KAFKA}:") and "/" not in address
+    return f"--log {address}{'/' if lacks_namespace and os.environ.get('QUORUM_KAFKA_NAMESPACE') else ''}"
 
 
 def _on_clusters(book: str, clusters: Sequence[str], patience_s: float) -> list[_Candidate]:
@@ -230,21 +334,23 @@ def _chosen_by_user(book: str, candidates: Sequence[_Candidate]) -> str:
     """Ask which book is meant. Raises QuorumError without a terminal, even with --yes, which chooses nothing."""
     addresses = [candidate.address for candidate in candidates]
     if not sys.stdin.isatty():
-        options = " or ".join(f"--log {address}" for address in addresses)
+        options = " or ".join(map(_as_option, addresses))
         raise QuorumError(f"{len(addresses)} logs have a book named {book}; choose one with {options}")
     numbered = {str(number): address for number, address in enumerate(addresses, 1)}
     sys.stderr.write(f"{len(addresses)} logs have a book named {book}:\n")
-    sys.stderr.writelines(f"  {number}  --log {address}\n" for number, address in numbered.items())
+    sys.stderr.writelines(f"  {number}  {_as_option(address)}\n" for number, address in numbered.items())
     answer = ""
     while answer not in numbered:
         answer = typer.prompt(f"Which one ({'/'.join(numbered)})?", prompt_suffix=" ", err=True).strip()
     return numbered[answer]
 
 
-def _named_logs(option: str, book: str = "") -> list[str]:
+def named_logs(option: str, book: str = "") -> list[str]:
     """Return the addresses that `--log` means: a cluster, a book's folder, or those in a folder of books."""
     if is_cluster(option):
-        return [option]
+        namespace = os.environ.get("QUORUM_KAFKA_NAMESPACE")
+        names_only_brokers = option != KAFKA and "/" not in option.rpartition("://")[2]
+        return [f"{option}/{namespace}" if namespace and names_only_brokers else option]
     named = Path(option).expanduser().resolve()
     folders = [folder for folder in (named, *sorted(named.glob("*/"))) if (folder / BOOK_LOG).is_file()]
     if addresses := [str(folder) for folder in folders if book in ("", folder.name)]:

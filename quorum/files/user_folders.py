@@ -59,6 +59,11 @@ def books_folder() -> Path:
     return user_path("QUORUM_PAPER_DIR", "STATE", "paper")
 
 
+def is_books_folder_stated() -> bool:
+    """Return whether the environment says where the books' logs are."""
+    return bool(VARIABLES.get("QUORUM_PAPER_DIR"))
+
+
 def add_books_folder_to_user_index() -> None:
     """Note where QUORUM_PAPER_DIR points, so that a shell without the variable finds the books there too."""
     folder = books_folder().resolve()

@@ -23,3 +23,12 @@ def most_active[T](candidates: Sequence[T], activity_of: Callable[[T], Activity]
     activities = list(map(activity_of, candidates))
     highest = max([Activity.RETIRED, *activities])
     return [candidate for candidate, activity in zip(candidates, activities, strict=True) if activity == highest]
+
+
+def outranking[T](stated: Sequence[T], remembered: Sequence[T], activity_of: Callable[[T], Activity]) -> list[T]:
+    """Return the remembered candidates in which a book is more active than in any that the operator has stated.
+
+    A name never means one of them. But the operator may be mistaken, so a command must not go to the stated one either.
+    """
+    highest_stated = max(map(activity_of, stated), default=Activity.ABSENT)
+    return [candidate for candidate in remembered if activity_of(candidate) > highest_stated]

@@ -343,6 +343,11 @@ class BookView(msgspec.Struct, kw_only=True):
         return max(self.reported_order_count, len(self.projection.orders))
 
     @property
+    def has_nothing_open(self) -> bool:
+        """Return whether the book is known to have no position and no order."""
+        return self.knows_positions and not (self.positions or self.working_order_count or self.unbooked)
+
+    @property
     def positions(self) -> dict[str, Decimal]:
         """Return the signed position by instrument: the desk's last report, updated with later position changes.
 

@@ -116,8 +116,15 @@ class CommandOutcome(msgspec.Struct, frozen=True):
         has_only_unbooked_left = self.status == "closing" and not self.still_open
         return self.status in ("done", "refused") or has_only_unbooked_left
 
-    def sentence(self, command: Command, wait_s: float) -> str:
-        """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
+    def sentence(self, command: Command, wait_s: float, address: str = "") -> str:
+        """Return what became of a command within `wait_s`, and what to do if it has not taken effect.
+
+        `address` is that of the log to which it went, if the operator could have meant another.
+        """
+        sentence = self._describe(command, wait_s)
+        return f"{sentence}. It went to {address}" if address else sentence
+
+    def _describe(self, command: Command, wait_s: float) -> str:
         subject = f"The {COMMAND_NAMES.get(type(command), 'command')} for {command.key}"
         recorded = f"{subject} is recorded (journal record {self.seq:,})"
         after_wait = f"after {wait_s:g} s"

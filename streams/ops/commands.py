@@ -1,7 +1,7 @@
 """Sends an operator's command to `control` and follows it: into the journal, to the desk, and until it takes effect."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from itertools import islice
 
@@ -52,13 +52,26 @@ def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool
 
     Raises RefusedError for an invalid command, and LogError if the log does not accept it.
     """
+    deadline_s = time.monotonic() + wait_s
+    await_effect = send_command(event_log, unsigned, sign=sign)
+    return await_effect(deadline_s)
+
+
+def send_command(event_log: EventLog, unsigned: Command, *, sign: bool = True) -> Callable[[float], CommandOutcome]:
+    """Sign and send a command. Return the function that waits for its effect until a monotonic time.
+
+    Raises as `command` does.
+    """
     event = signed(unsigned, event_log) if sign else unsigned
     check(event, event.observed_at)
+    await_journal = event_log.submit(event)
 
-    deadline_s = time.monotonic() + wait_s
-    outcome = event_log.submit(event, deadline_s)
-    is_journaled = outcome.seq > 0
-    return wait_for_effect(event_log, event, outcome.seq, deadline_s) if is_journaled else outcome
+    def await_effect(deadline_s: float) -> CommandOutcome:
+        outcome = await_journal(deadline_s)
+        is_journaled = outcome.seq > 0
+        return wait_for_effect(event_log, event, outcome.seq, deadline_s) if is_journaled else outcome
+
+    return await_effect
 
 
 def wait_for_effect(event_log: EventLog, command: Command, seq: int, deadline_s: float) -> CommandOutcome:

@@ -70,6 +70,7 @@ OF_ONE_BOOK = [path for path, x in COMMANDS.items() if path in BY_OTHER_WORDS or
 @pytest.fixture(autouse=True)
 def _workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("QUORUM_PAPER_DIR")
     monkeypatch.setattr("quorum.api.server.server_of", Mock())
     monkeypatch.setattr("quorum.cli.serve.SERVE_PORT", 0)
     Path("book.yaml").write_text(f"name: {NAME}\ninstruments: [{{id: A/USD@x}}]", encoding="utf-8")
@@ -77,11 +78,10 @@ def _workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextmanager
 def running_elsewhere() -> Iterator[Rig]:
-    """Run the book as from another shell, which has another QUORUM_PAPER_DIR."""
-    usual = os.environ["QUORUM_PAPER_DIR"]
+    """Run the book as from another shell, which has set QUORUM_PAPER_DIR."""
     with patch.dict(os.environ, QUORUM_PAPER_DIR=str(Path("elsewhere").absolute())), running(now=time.time_ns()) as rig:
         add_books_folder_to_user_index()
-        os.environ["QUORUM_PAPER_DIR"] = usual
+        del os.environ["QUORUM_PAPER_DIR"]
         yield rig
 
 
@@ -116,6 +116,15 @@ def check_finds_the_book(path: tuple[str, ...]) -> None:
         opened, result = logs_opened_by(*words)
         assert opened == [rig.log.address], result
         assert logs_opened_by(*words, "--log", stale)[0] == [stale]
+
+        # A folder that is stated is never passed over, nor used while the book runs only elsewhere.
+        with patch.dict(os.environ, QUORUM_PAPER_DIR=str(Path(stale).parent)):
+            opened, result = logs_opened_by(*words)
+            assert (opened, result.code) == ([], 2)
+            assert f"--log {stale} or --log {rig.log.address}" in result.err
+            with EmbeddedLog(Path(stale)).store.owned():
+                assert logs_opened_by(*words)[0] == [stale]
+
         with EmbeddedLog(Path(stale)).store.owned():
             opened, result = logs_opened_by(*words)
     assert (opened, result.code) == ([], 2)
@@ -181,6 +190,20 @@ def test_a_stale_log_does_not_stand_in_for_a_book_on_a_silent_cluster(silent_bro
     assert f"--log {stale} or --log kafka:{silent_broker}" in result.err
 
 
+def test_brokers_in_the_option_keep_the_namespace_of_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", "staging.")
+    options = "kafka:a:1", "kafka:a:1/", "kafka:a:1/other."
+    namespaces = [log_search.open_log(*log_search.named_logs(option)).kafka.namespace for option in options]
+    assert namespaces == ["staging.", "", "other."]
+
+
+def test_a_note_without_a_namespace_adds_no_books_to_a_stated_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    remember_kafka(Mock(address="kafka:a:1"), [BOOK])  # as release 0.5.0 wrote it in any namespace
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "a:1")
+    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", "staging.")
+    assert [event_log.address for event_log in log_search.live_logs()] == ["kafka:a:1/staging."]
+
+
 def test_the_login_of_one_cluster_does_not_go_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "ours:1")
     monkeypatch.setenv("QUORUM_KAFKA_PASSWORD", "secret")
@@ -237,6 +260,10 @@ def test_the_server_follows_the_running_book_and_takes_no_command_for_two(
             refused = client.post(url, json={"command": "kill", "reason": "test", "wait_s": 0})
             assert "several logs have a book" in refused.text
             assert "several logs have a book" in client.get("/api/v1/books").json()["problems"][0]
+            assert not is_killed(rig)
+        with patch.dict(os.environ, QUORUM_PAPER_DIR=str(Path(stale).parent)):
+            refused = client.post(url, json={"command": "kill", "reason": "test", "wait_s": 0})
+            assert refused.is_client_error
             assert not is_killed(rig)
         client.post(url, json={"command": "kill", "reason": "test", "wait_s": 0})
         assert is_killed(rig)

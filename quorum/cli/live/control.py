@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 import typer
 
 from quorum.cli.live_connection import command_of, send
+from quorum.cli.log_search import log_of
 from quorum.cli.options import (
     BookName,
     BookOrRun,
@@ -57,17 +58,44 @@ def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
 
 
 @commands.command("kill")
-def kill(book: BookName, reason: Reason = "", operator: Operator = "", yes: Yes = False, wait_s: Wait = 30.0) -> None:
+def kill(
+    book: Annotated[
+        str, typer.Argument(metavar="BOOK", help="The book's name. Leave it out with --all.", show_default=False)
+    ] = "",
+    *,
+    is_for_all: Annotated[bool, typer.Option("--all", help="Kill every book of a cluster or of this machine.")] = False,
+    reason: Reason = "",
+    operator: Operator = "",
+    yes: Yes = False,
+    wait_s: Wait = 30.0,
+) -> None:
     """Cancel all orders and close all positions at the market.
 
     The book opens nothing until you resume it. The command lists any holdings and orders that the venue still has in
     the book's instruments. The exit code is 6 if one of them may belong to the book. The other exit codes are those of
-    `quorum control pause`.
+    `quorum control pause`. A book that has `stopped` is closed too, and cannot be resumed afterwards.
 
-    Example: quorum control kill my --yes --reason "wrong prices"
+    `--all` kills the books in the place that you state with --log, QUORUM_KAFKA_BOOTSTRAP, QUORUM_KAFKA_NAMESPACE or
+    QUORUM_PAPER_DIR. If you state none, it kills the books that you have started on this machine, and those of a local
+    broker. It lists them and asks once, sends all kills, and then prints each book's result. The exit code is that of
+    the first book that is not known to be closed.
+
+    \b
+    Examples:
+      quorum control kill my --yes --reason "wrong prices"
+      quorum control kill --all --reason "the venue is under attack"
     """
-    event = command_of("kill", book, operator, reason=reason)
-    confirm(f"Cancel all orders of {book} and close all its positions at the market?", "`kill`", yes=yes)
+    if bool(book) == is_for_all:
+        raise QuorumError("name one book, or give --all to kill every book; `quorum status` lists them")
+    if is_for_all:
+        from quorum.cli.live.kill_all import kill_all
+
+        kill_all(operator, reason, wait_s, yes=yes)
+        return
+
+    event = command_of("kill", book_name(book), operator, reason=reason)
+    where = f" in {log_of(book).address}" if sys.stdin.isatty() else ""
+    confirm(f"Cancel all orders of {book}{where} and close all its positions at the market?", "`kill`", yes=yes)
     if sys.stderr.isatty():
         sys.stderr.write(f"waiting up to {wait_s:g} s for the executor; `quorum status` shows whether it runs\n")
     send(event, wait_s)

@@ -3,6 +3,7 @@
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
@@ -95,10 +96,14 @@ class EmbeddedLog(EventLog):
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> EmbeddedPublisher:
         return EmbeddedPublisher(self, clock)
 
-    def submit(self, command: Command, until: float) -> CommandOutcome:
-        """Store a command, and wait until the book has journaled or refused it, or until the monotonic time `until`."""
+    def submit(self, command: Command) -> Callable[[float], CommandOutcome]:
+        """Store a command, and return the function that waits for its outcome."""
+        position = self.store.append([(CONTROL, command)], time.time_ns())
+        return partial(self._await_outcome, command, position)
+
+    def _await_outcome(self, command: Command, position: int, until: float) -> CommandOutcome:
+        """Wait until the book has journaled or refused the command at `position`, or until a monotonic time."""
         store = self.store
-        position = store.append([(CONTROL, command)], time.time_ns())
 
         # Wait until the book has read the command. An empty outcome means that it is still waiting in the log.
         while store.inputs_read()[CONTROL] < position:

@@ -177,7 +177,7 @@ class RunningBook:
         """Build the event that refuses a request to change or retire the book."""
         return self._answer(BookChangeRefused, request, reason=reason[:MAX_NOTE_CHARS])
 
-    def _answer(self, kind: type[Event], request: Event, **fields: Any) -> Event:  # noqa: ANN401
+    def _answer(self, kind: type[Event], request: Event, /, **fields: Any) -> Event:  # noqa: ANN401
         """Build the event of the class `kind` that answers a request, at the request's time and `seq`."""
         fields |= {"seq": request.seq, "cause": request.id}
         author = f"{self.name}/{AUTHOR}"

@@ -38,6 +38,11 @@ class RecentInputs(Struct):
     newer: dict[str, None] = {}
     older: dict[str, None] = {}
 
+    def __contains__(self, event: Event) -> bool:
+        """Return whether an input event repeats a recent one."""
+        input_id = identity(event)
+        return input_id in self.newer or input_id in self.older
+
     def add(self, event: Event) -> bool:
         """Remember an input event. Return True if it is new, and False if it repeats a recent one."""
         input_id = identity(event)

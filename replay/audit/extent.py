@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.running import RunningBook
+from quorum.agents.stoppable import StoppableBook
 from quorum.display.formats import moment
 from quorum.files.size_limits import file_lines
 from quorum.replay.audit.journal import JournalReader
@@ -21,7 +21,7 @@ from quorum.replay.code_version import this_software
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.runs.rundir import LOG, RunDir
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.topics import TOPIC_OF
 
@@ -81,7 +81,7 @@ class _Search:
 
     def __init__(self, run: RunDir, book: str, progress: Event | None, on_record: Callable[[int], None]) -> None:
         self._journal = JournalReader(run.root / LOG / f"{JOURNAL}.jsonl")
-        self._running = RunningBook(book)
+        self._running = StoppableBook(book)
         self._has_failed = False
         self._on_record = on_record
         self._ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
@@ -92,6 +92,10 @@ class _Search:
         """The last record so far whose events the log has."""
         self.rebuilt: list[RebuiltSpan] = []
 
+    @property
+    def _awaits_kill(self) -> bool:
+        return self._running.stop is not None and not self._running.is_winding_down
+
     def is_overdue(self, at: int) -> bool:
         """Return whether the live desk has gone on for over `MAX_LAG_MIN` after the time `at`, in ns."""
         return at < self.reached.at - MAX_LAG_MIN * NS_PER_MIN
@@ -101,7 +105,7 @@ class _Search:
         self._begin(span)
         digests = EventDigests()
         incomplete = self._process_while_complete(span, digests)
-        if not self._has_failed:
+        if not self._has_failed and not self._awaits_kill:
             ended = self._running.snapshot() if span.last == self.last.seq else b""
             self.rebuilt.append(RebuiltSpan(span, self.last.seq, digests, ended))
         return incomplete
@@ -109,7 +113,7 @@ class _Search:
     def _begin(self, span: VersionSpan) -> None:
         """Continue from the state that was saved at an upgrade. That also ends an earlier failure."""
         try:
-            if span.began and self._has_failed:
+            if span.began and (self._has_failed or self._awaits_kill):
                 self._running.restore(span.began)
             elif span.began:
                 restore_if_different(self._running, span.began)
@@ -123,7 +127,7 @@ class _Search:
             first_seq = records[0].seq
             for record, events in self._decisions(records):
                 if why := self._why_incomplete(record, events, span):
-                    self._advance(records[: record.seq - first_seq])
+                    self._advance(records[: max(record.seq - first_seq, 0)])
                     return record, why
                 digests.add(events or ())
             self._advance(records)
@@ -136,19 +140,18 @@ class _Search:
             self._on_record(self.last.seq)
 
     def _decisions(self, records: Sequence[Event]) -> Iterator[tuple[Event, list[Event] | None]]:
-        """Yield each record that is no quiet tick, and its events. From a failure on, yield every record with None."""
-        done = 0
+        """Yield each record that is no quiet tick, and its events. One that the desk cannot process has None."""
+        done_seq = 0
         if not self._has_failed:
-            for record in self._running.skip_quiet_ticks(records):
-                done = record.seq - records[0].seq
-                try:
-                    events = self._running.process(record)
-                except _FAILURES:
-                    self._has_failed = True
-                    break
-                yield record, events
-        if self._has_failed:
-            yield from ((record, None) for record in records[done:])
+            try:
+                for record, outcome in self._running.decisions(records):
+                    if not isinstance(outcome, StoppedError):
+                        done_seq = record.seq
+                        yield record, outcome
+            except _FAILURES:
+                self._has_failed = True
+        if self._has_failed or self._awaits_kill:
+            yield from ((record, None) for record in records if record.seq > done_seq)
 
     def _why_incomplete(self, record: Event, events: list[Event] | None, span: VersionSpan) -> str:
         """Return why the log must end before a record, or an empty string if it need not."""

@@ -19,7 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.policy.executor_kind import shows_real_executor
-from quorum.agents.running import RunningBook
+from quorum.agents.stoppable import StoppableBook
 from quorum.replay.audit.journal import JournalReader, read_journal
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventDigests, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
@@ -235,13 +235,13 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord, rebu
     seq = 0
     differs_at = 0
     has_settings = isinstance(next(read_journal(path), None), BookChangeRequested)
-    running = RunningBook(book.name, None if has_settings else book)
+    running = StoppableBook(book.name, None if has_settings else book)
     rebuilt = rebuilt if has_settings else ()  # they were made without `book`
 
     for span in spans:
         # At an upgrade, the rebuilt state must equal the saved one. After an unproven span, the saved one is trusted.
         if span.began and unproven:
-            running.restore(_rewritten(span.began, RunningBook(book.name, None)))
+            running.restore(_rewritten(span.began, StoppableBook(book.name, None)))
         elif span.began and restore_if_different(running, span.began):
             differs_at = differs_at or span.first
 
@@ -311,15 +311,15 @@ def origin_of_fills(run: RunDir) -> str:
     return f"fills ({real:,}) were reported by the book's executor{on_paper}"
 
 
-def restore_if_different(running: RunningBook, saved: bytes) -> bool:
+def restore_if_different(running: StoppableBook, saved: bytes) -> bool:
     """Continue from the state that was saved at an upgrade, and return whether that differs from the rebuilt one."""
-    is_different = running.snapshot() != _rewritten(saved, RunningBook(running.name, None))
+    is_different = running.snapshot() != _rewritten(saved, StoppableBook(running.name, None))
     if is_different:
         running.restore(saved)
     return is_different
 
 
-def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
+def _rewritten(snapshot: bytes, fresh: StoppableBook) -> bytes:
     """Return an earlier release's snapshot as this one writes it, with the settings and fields added since.
 
     Raises DivergedError if it cannot be read.
@@ -363,7 +363,7 @@ def _range_in_words(span: VersionSpan) -> str:
     return f"journal records {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
-def _reuse(running: RunningBook, rebuilt: Sequence[RebuiltSpan], span: VersionSpan, log: CheckedLog) -> int:
+def _reuse(running: StoppableBook, rebuilt: Sequence[RebuiltSpan], span: VersionSpan, log: CheckedLog) -> int:
     """Pass over a span if it was rebuilt before, and the log has the same events. Return the `seq` of its last record.
 
     Otherwise return 0 and change nothing. Only repeating the span can name its first difference.
@@ -377,17 +377,25 @@ def _reuse(running: RunningBook, rebuilt: Sequence[RebuiltSpan], span: VersionSp
 
 
 def _repeat(
-    running: RunningBook, journal: JournalReader, span: VersionSpan, log: CheckedLog, on_record: OnRecord
+    running: StoppableBook, journal: JournalReader, span: VersionSpan, log: CheckedLog, on_record: OnRecord
 ) -> int:
     """Feed a span to the agents, compare their events with the log, and return the `seq` of the last record."""
     seq = span.first - 1
+    stopped = None
     try:
         for records in journal.batches(span.first, span.last):
-            for record in running.skip_quiet_ticks(records):
-                for event in running.process(record):
+            for _, outcome in running.decisions(records):
+                if isinstance(outcome, StoppedError):
+                    stopped = outcome
+                    continue
+                for event in outcome:
                     log.derived(event)
             seq = records[-1].seq
             on_record(seq)
+
+        # A live book gets past a failure only if a kill winds it down.
+        if stopped and not running.is_winding_down:
+            raise stopped
     except QuorumError:
         log.settle()  # events rebuilt before the error may already differ
         raise

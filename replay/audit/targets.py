@@ -15,7 +15,7 @@ from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError, DivergedError
+from quorum.schemas.errors import BookError, DivergedError, StoppedError
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyWarned, TargetsStated
 from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.host.loading import load_file
@@ -143,10 +143,14 @@ class CheckingFollower(StrategyRunner):
                 self._follow_batch(batch)
 
     def _follow_batch(self, records: Sequence[Event]) -> None:
-        """Follow records until the book ends. Unlike a live strategy, this lets an error end the audit."""
+        """Follow records until the book ends. Unlike a live strategy, this lets its errors end the audit."""
         for record in self.running.skip_quiet_ticks(records, until=lambda: self.due):
             self.seq = record.seq
-            self._follow(record)
+            try:
+                self._follow(record)
+            except StoppedError:
+                # The audit of the orders has found that the live desk failed here too, and was then killed.
+                self._is_stopped = True
             if self.has_ended:
                 return
 

@@ -23,6 +23,9 @@ COMMAND_ALERTS: dict[str, AlertRow] = {
     "unlocked": AlertRow("info", "{operator} lets the strategy enter {instrument} again without a new signal"),
     # Refused commands
     "not_authorized": AlertRow("critical", "{command} in the name of {operator} has no effect: {reason:why}"),
+    "book_has_stopped": AlertRow(
+        "warning", "the book has stopped and was killed, which is final; retire it, and begin another under a new name"
+    ),
     "limits_refused": AlertRow("warning", "rules not changed: {error}"),
     "proposal_refused": AlertRow("warning", "nothing was proposed: {error}"),
     "proposals_off": AlertRow("warning", "the book accepts no proposals; set `risk.manual_trades: true`"),

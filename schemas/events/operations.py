@@ -94,6 +94,17 @@ class BookValue(Record, frozen=True, kw_only=True):
     """The open positions; at most the first 20."""
 
 
+class Failure(Record, frozen=True, kw_only=True):
+    """Why a book has stopped, as its `ProcessingFailed` has reported."""
+
+    seq: Count
+    """The journal record that could not be processed, or is missing."""
+    agent: Name
+    """Name of the component that failed."""
+    error: Text
+    """The error message."""
+
+
 class JournalProcessed(Event, frozen=True, kw_only=True):
     """A progress report: the book has processed its inputs up to and including journal record `seq`.
 
@@ -137,6 +148,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     unbooked: dict[Name, Decimal | None] | None = None
     """By instrument, the signed quantity of the fills that were not booked since the last resume; null if there are
     none. A quantity is null if it is unknown, and the key is the book's name if the instrument is unknown too."""
+    failure: Failure | None = None
+    """Why the book has stopped, if a kill has since made it close its positions; otherwise null."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

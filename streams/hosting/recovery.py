@@ -42,7 +42,7 @@ def _start_from_journal(event_log: EventLog, file: Book) -> Start:
     told from an old one that a command has since replaced.
     """
     runner = restore_runner(event_log, file.name)
-    if runner.failure or not runner.seq:
+    if runner.is_stopped or not runner.seq:
         raise BookError(
             f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"
             " `quorum ops lake restore`, or choose another name (docs/runbook.md#lost-topic)"

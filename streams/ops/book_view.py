@@ -24,7 +24,7 @@ from quorum.schemas.events.control import BookPaused, BookResumed, Command, Kill
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderAccepted, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, Failure, ProcessingFailed
 
 MAX_RECORD_AGE_NS = 10 * NS_PER_S
 """The age above which a book's last journal record counts as old.
@@ -109,6 +109,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """The topics of the book's log that do not exist."""
     blocked_partitions_message: str = ""
     """A message naming the partitions where an open transaction may delay the book's records; empty if none."""
+    may_lack_old_records: bool = False
+    """Whether only the newest records were read, so that `projection` may lack an old order."""
     has_settings: bool = False
     is_down: bool = False
     """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
@@ -177,6 +179,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """By breaker that halts the whole book, the text of its alert, according to the progress report."""
     unbooked: dict[str, Decimal | None] = {}
     """By instrument, the signed quantity of the fills that were not booked. See `JournalProcessed.unbooked`."""
+    failure_before_kill: Failure | None = None
+    """Why the book has stopped, if a kill has since made its desk close it, according to the progress report."""
     last_rejection: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     simulated_latency_ns: int = 0
@@ -434,7 +438,16 @@ class BookView(msgspec.Struct, kw_only=True):
     @property
     def stop_reason(self) -> str:
         """Return why the desk has stopped the book; empty if it has not."""
-        return self.projection.failure(self._processed_seq)
+        reason = self.projection.failure(self._processed_seq)
+        failure = self.failure_before_kill
+        if failure and not reason:
+            return f"agent {failure.agent} failed at record {failure.seq}: {failure.error}; the book has been killed"
+        return reason
+
+    @property
+    def stopped_at_seq(self) -> int:
+        """Return the first journal record that the desk of a stopped book could not process."""
+        return self.failure_before_kill.seq if self.failure_before_kill else self._processed_seq + 1
 
     @property
     def commanded_status(self) -> str:
@@ -490,8 +503,10 @@ class BookView(msgspec.Struct, kw_only=True):
         commands and breakers in a timeline, instead of in this view, passes `timeline_status`.
         """
         projected_status = self._projection_with_commands().status(self.instruments, self._processed_seq)
-        if projected_status in ("retired", "stopped"):
+        if projected_status == "retired":
             return projected_status
+        if self.stop_reason:
+            return "stopped"
 
         # Clock events come every second. If the desk's time is old although nothing has a backlog, nobody writes them.
         is_desk_time_old = now - self.desk_time > MAX_RECORD_AGE_NS

@@ -48,7 +48,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     processed_seq: int = 0
     """Last journal record that the desk has processed."""
     stop_reason: str = ""
-    """Why the desk processes no records; empty if it does."""
+    """Why the book has stopped; empty if it has not. Its desk then processes no command but a kill."""
     still_open: tuple[str, ...] = ()
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
     unbooked_positions: tuple[str, ...] = ()
@@ -129,6 +129,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
         recorded = f"{subject} is recorded (journal record {self.seq:,})"
         after_wait = f"after {wait_s:g} s"
         kill_warning = UNPROCESSED_KILL_WARNING if isinstance(command, KillSwitchPulled) else ""
+        stop_remark = f"; the book remains stopped ({self.stop_reason})" if self.stop_reason else ""
 
         match self.status:
             case "refused":
@@ -148,18 +149,35 @@ class CommandOutcome(msgspec.Struct, frozen=True):
                     f"it {outlook}{kill_warning}"
                 )
             case "journaled":
-                if self.stop_reason:
-                    desk_progress = f"has stopped ({self.stop_reason})"
-                elif self.is_undecided:
-                    desk_progress = f"has not decided on the trade {after_wait}"
-                else:
-                    desk_progress = f"is at record {self.processed_seq:,} {after_wait}"
-                advice = kill_warning or ": nothing has changed yet; if it is urgent, act at the venue"
-                return f"{recorded}, but its desk {desk_progress}{advice}"
+                return f"{recorded}, but {self._describe_unprocessed(command, after_wait)}"
             case "closing":
-                return f"{recorded} and was processed, but {self._describe_still_open(after_wait)}"
+                return f"{recorded} and was processed, but {self._describe_still_open(after_wait)}{stop_remark}"
             case "done":
-                return f"{recorded}, and {self._describe_effect(command)}"
+                return f"{recorded}, and {self._describe_effect(command)}{stop_remark}"
+
+    def _describe_unprocessed(self, command: Command, after_wait: str) -> str:
+        """Return why a command in the journal has had no effect, and what the operator can do about it."""
+        is_kill = isinstance(command, KillSwitchPulled)
+        if self.stop_reason and is_kill:
+            still_open = self._describe_open_in_stopped_book()
+            return f"its desk has stopped ({self.stop_reason}), and has not taken the kill {after_wait}; {still_open}"
+
+        if self.stop_reason:
+            desk_progress = f"has stopped ({self.stop_reason})"
+        elif self.is_undecided:
+            desk_progress = f"has not decided on the trade {after_wait}"
+        else:
+            desk_progress = f"is at record {self.processed_seq:,} {after_wait}"
+        advice = UNPROCESSED_KILL_WARNING if is_kill else ": nothing has changed yet; if it is urgent, act at the venue"
+        return f"its desk {desk_progress}{advice}"
+
+    def _describe_open_in_stopped_book(self) -> str:
+        """Return what a book that cannot take a kill has open, and what the operator can do about it."""
+        unbooked = [f"NOT BOOKED: {position}" for position in self.unbooked_positions]
+        if not (self.still_open or unbooked):
+            return "its log shows no open position and no working order"
+        remarks = "; ".join(filter(None, [", ".join(self.still_open), *unbooked, *self._owner_holding_remarks]))
+        return f"STILL OPEN, with the fills since: {remarks}; close that at the venue, and only then cancel the stops"
 
     def _describe_still_open(self, after_wait: str) -> str:
         """Return what a kill or a write-off has not closed, and what the operator can do about it."""

@@ -32,6 +32,7 @@ from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.command_signing import signed
 from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
+from quorum.streams.ops.unbooked_fills import with_unbooked_fills
 
 POLL_S = 0.2
 VENUE_ANSWER_WAIT_S = 3.0
@@ -92,6 +93,10 @@ def _watch_until_final(event_log: EventLog, command: Command, seq: int, deadline
             if outcome.is_final or time.monotonic() >= deadline_s:
                 break
             watcher.follow(POLL_S)
+
+        # A book that has stopped may be unable to take the kill. The operator must then close it by hand.
+        if outcome.stop_reason and not outcome.is_processed and isinstance(command, KillSwitchPulled):
+            outcome = _with_exposure_after_kill(event_log, view, command, outcome)
 
         # The venue may still reject a trade that risk has approved, so wait briefly for its answer.
         if outcome.decision_text and view.quorum_executor_venues:
@@ -261,7 +266,10 @@ def _with_exposure_after_kill(
 def _describe_positions_and_orders(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     """Return a phrase for each of a book's open positions and working orders. Only the first orders are named."""
     position_phrases = _describe_positions(event_log, view)
-    order_count = view.working_order_count
+
+    # The desk of a stopped book may not know that an order has ended. All are named, to be canceled by hand.
+    knows_better = view.stop_reason and not view.may_lack_old_records
+    order_count = len(view.projection.orders) if knows_better else view.working_order_count
 
     # While its executor has a problem, a book that looks flat may not know of everything at the venue.
     looks_flat = not position_phrases and order_count == 0
@@ -269,7 +277,7 @@ def _describe_positions_and_orders(event_log: EventLog, view: BookView) -> tuple
         return ("possibly orders or positions that only the venue knows",)
 
     order_phrases = []
-    for working in islice(view.projection.orders.values(), MAX_NAMED_ORDERS):
+    for working in islice(view.projection.orders.values(), None if view.stop_reason else MAX_NAMED_ORDERS):
         order = working.order
         order_phrases.append(
             f"the {role_name(order.role)} to {order.side} {order.quantity:f} {order.instrument} (order {order.id})"
@@ -288,13 +296,16 @@ def _describe_positions(event_log: EventLog, view: BookView, only_instrument: st
     if positions is None:  # the desk has too many to list, or has not reported yet
         positions = positions_of(event_log, view.book)
 
+    # Positions that were rebuilt from the topic `portfolio` miss the desk's total if that topic has lost records.
+    are_all_known = view.matches_reported_gross_quantity(positions.values())
+    if view.stop_reason:
+        positions = with_unbooked_fills(event_log, view, positions)
+
     phrases = []
     for instrument, position in sorted(positions.items()):
         if not only_instrument or instrument == only_instrument:
             phrases.append(f"{position:f} {instrument}")
-
-    # Positions that were rebuilt from the topic `portfolio` miss the desk's total if that topic has lost records.
-    if not view.matches_reported_gross_quantity(positions.values()):
+    if not are_all_known:
         phrases.append(f"unknown positions (`{PORTFOLIO}` lacks records)")
     return tuple(phrases)
 

@@ -180,6 +180,7 @@ class Overview:
             )
             if self.is_partly_read(book):  # the book's earlier profit may be in records that were not read
                 view.projection.profit_before_today = None
+                view.may_lack_old_records = True
             self.books[book] = view
         return self.books[book]
 
@@ -213,6 +214,7 @@ class Overview:
         view.unbooked = event.unbooked or {}
         view.reported_positions = event.positions
         view.valuation = event.valuation
+        view.failure_before_kill = event.failure
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
         """Apply a position's change, and keep it to update the positions in the desk's last progress report."""

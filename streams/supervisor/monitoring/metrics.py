@@ -198,8 +198,14 @@ class BookInGauges(Protocol):
     name: str
     seq: int
     now: int
-    failure: ProcessingFailed | None
-    running: RunningBook
+
+    @property
+    def running(self) -> RunningBook:
+        """The book's settings and state."""
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the book has failed."""
 
 
 class BookGauges(NamedTuple):
@@ -374,7 +380,7 @@ def show_book(runner: BookInGauges) -> None:
     """Set a book's gauges from its state, so that a restart hides no open breaker and no position."""
     DESK_SEQ.labels(runner.name).set(runner.seq)
     DESK_TIME.labels(runner.name).set(runner.now / NS_PER_S)
-    STOPPED.labels(runner.name).set(runner.failure is not None)
+    STOPPED.labels(runner.name).set(runner.is_stopped)
     desk = runner.running.desk
     if desk is None:
         return

@@ -148,7 +148,7 @@ class TradingState:
                 last_row, _ = covered[-1]
                 self.last_applied_row = last_row.position
             has_reached_report = len(covered) < len(rows)
-            if has_reached_report or desk.failure:
+            if has_reached_report or desk.is_stopped_for_good:
                 break
 
         # A progress report's id contains a hash of all events that the desk has emitted.
@@ -164,7 +164,7 @@ class TradingState:
         if self._is_account_working:
             try:
                 # The desk may have stopped at one of the records, and the account must not get ahead of it.
-                processed = [record for record in records if record.seq <= self.desk.seq]
+                processed = [record for record in records if self.desk.has_applied(record.seq)]
                 self._feed_account(processed, emitted, commit_time_of)
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
@@ -546,12 +546,15 @@ class EmbeddedRunner(WorkerService):
     def _decide(self, records: Sequence[Event], now: int) -> EventsWithTopics:
         """Run the desk on journal records, and return its events with their topics."""
         desk = self.trading.desk
-        if not records or self.trading.desk.failure:
+        if not records or desk.is_stopped_for_good:
             return []
 
         # A book's log begins with the version of the software that runs it.
-        version_events = [desk.software_event(records[0].observed_at)] if desk.seq == 0 else []
+        version_events = [desk.software_event(records[0].observed_at)] if desk.read_seq == 0 else []
+        failure_before = desk.failure
         emitted = self.trading.decide(records, lambda _: now)
+        if failure_before and desk.failure is failure_before:  # it still waits for a kill
+            return []
         self._has_unreported_progress = True
         self._uncommitted.desk_events += emitted
         if failure := desk.failure:

@@ -5,19 +5,18 @@ the requests that await an executor's answer, and the failure that has stopped t
 """
 
 import zlib
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
 from itertools import islice
-from operator import attrgetter
 
 import msgspec
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators
-from quorum.agents.running import RunningBook, locked_symbols, open_positions, unbooked_quantities
+from quorum.agents.running import locked_symbols, open_positions, unbooked_quantities
 from quorum.agents.settings import strategy_settings
 from quorum.agents.state.snapshot import NEVER
+from quorum.agents.stoppable import StoppableBook
 from quorum.ledger.money import plain, total
 from quorum.replay.code_version import Software, this_software
 from quorum.replay.commit import this_commit
@@ -117,17 +116,21 @@ def _halt_reason(trip: BreakerTripped, trip_index: int, events: Sequence[Event])
 
 
 class BookRunner:
-    """Runs one book on this worker. After the first failure, the book processes no more records."""
+    """Runs one book on this worker. After a failure, the book processes no more records until it is killed."""
 
     def __init__(self, name: str, book: Book | None = None) -> None:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
         self.name = name
-        self.running = RunningBook(name, book)
+        self.running = StoppableBook(name, book)
         self._git_commit = this_commit()  # now, before the checkout can move on
         self.software = this_software()
         """Software that produced the state."""
         self.seq = 0
         """Last journal record that the state reflects."""
+        self.read_seq = 0
+        """Last journal record that the runner has seen. It is ahead of `seq` while the book has stopped."""
+        self.seq_reported_by_other_desk = 0
+        """How far a desk with other decisions has come. This state lacks its orders, so up to there a stop is final."""
         self.now = 0
         self.orders = 0
         """Number of orders and cancels requested so far. Like `requests`, it is named as in a progress report."""
@@ -141,6 +144,9 @@ class BookRunner:
         self._halt_reasons: dict[str, str] = {}
         """By breaker that halts the whole book, the text of its alert. Readers of `alerts` may no longer find it."""
         self.failure: ProcessingFailed | None = None
+        """Why the book processes no records. It is None again once a kill has begun to wind the book down."""
+        self.is_stopped_for_good = False
+        """Whether not even a kill is processed."""
         self._summarized: JournalProcessed | None = None
         """The last progress report with a new summary, for as long as only prices and the time have changed."""
         self._bars_needed_at_last_answer = 0
@@ -152,9 +158,19 @@ class BookRunner:
         return NEVER if self.failure else self.running.due
 
     @property
+    def is_stopped(self) -> bool:
+        """Whether the book has failed, even if a kill is closing it or has done so."""
+        return self.failure is not None or self.running.stop is not None
+
+    def has_applied(self, seq: int) -> bool:
+        """Return whether the book has come to a journal record, and not passed over it between a stop and its kill."""
+        stop = self.running.stop
+        return seq <= self.seq and not (stop and stop.failure.seq <= seq < stop.winds_down_from)
+
+    @property
     def awaits_strategy(self) -> bool:
         """Whether the desk waits for an answer of the strategy or the risk file."""
-        desk = self.running.desk
+        desk = None if self.is_stopped else self.running.desk
         return desk is not None and (
             desk.awaited_answers.overdue_at != NEVER or desk.risk_state.current_check is not None
         )
@@ -162,31 +178,48 @@ class BookRunner:
     def feed(self, records: Sequence[Event]) -> list[Event]:
         """Apply journal records to the book in order, skipping those already applied, and return the resulting events.
 
-        If a record is missing or cannot be applied, the book stops before it, and the last event reports that.
+        If a record is missing or cannot be applied, the book stops before it, and an event reports that. It then emits
+        nothing until a kill comes, from which on it closes what is open; see `agents/stoppable.py`.
         """
-        if self.failure is not None:
-            return []
-
-        new_records, after_gap = split_at_gap(records, self.seq)
-        emitted = self._apply_all(new_records) if new_records else []
-
-        # A missing record may be a fill or a kill, so the book must not go on without it.
-        if after_gap and self.failure is None:
-            remedy = "restore the journal with `quorum ops lake restore`"
-            reason = f"record {after_gap.seq:,} follows {self.seq:,}; {remedy}"
-            gap = StoppedError("journal", after_gap.id, self.seq + 1, reason)
-            emitted.append(self.stop(gap, after_gap.observed_at))
+        emitted: list[Event] = []
+        while not self.is_stopped_for_good:
+            new_records, after_gap = split_at_gap(records, self.read_seq)
+            if new_records:
+                self.read_seq = new_records[-1].seq
+                emitted += self._apply_all(new_records)
+            if after_gap is None or self.is_stopped_for_good:
+                break
+            emitted += self._stop_at_gap(after_gap)
         return emitted
+
+    def _stop_at_gap(self, after_gap: Event) -> list[Event]:
+        """Stop the book because a missing record may be a fill or a kill. Return the report, if this is the first."""
+        remedy = "restore the journal with `quorum ops lake restore`"
+        reason = f"record {after_gap.seq:,} follows {self.read_seq:,}; {remedy}"
+        gap = StoppedError("journal", after_gap.id, self.read_seq + 1, reason)
+        report: list[Event] = [] if self.is_stopped else [self._stop_until_killed(gap, after_gap.observed_at)]
+        self.running.stop_at_gap(gap)
+        self.read_seq = after_gap.seq - 1
+        return report
 
     def _apply_all(self, new_records: Sequence[Event]) -> list[Event]:
         """Apply records that continue the journal without a gap, and return their events."""
         emitted: list[Event] = []
+        desk_before = self.running.desk
         try:
-            for record in self.running.skip_quiet_ticks(new_records):
-                if record.seq > self.seq + 1:
-                    self._advance_past_skipped(new_records, record)
-                emitted += self._apply(record)
+            for record, outcome in self.running.decisions(new_records):
+                if isinstance(outcome, StoppedError):
+                    self._advance_past_skipped(new_records, record.seq)
+                    emitted.append(self._stop_until_killed(outcome, new_records[-1].observed_at))
+                    if self.is_stopped_for_good:
+                        break
+                else:
+                    self._track(record, outcome, desk_before)
+                    emitted += outcome
+                desk_before = self.running.desk
         except StoppedError as error:
+            if not self.is_stopped:  # not even the last good state could be rebuilt
+                self._advance_past_skipped(new_records, error.seq)
             emitted.append(self.stop(error, new_records[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
@@ -200,11 +233,12 @@ class BookRunner:
         self._count_and_hash(emitted)
         return emitted
 
-    def _advance_past_skipped(self, records: Sequence[Event], next_record: Event) -> None:
-        """Count the ticks before `next_record`, which were applied in bulk, in case the book stops at that record."""
-        last_skipped = records[bisect_left(records, next_record.seq, key=attrgetter("seq")) - 1]
-        self.seq = last_skipped.seq
-        self.now = last_skipped.observed_at
+    def _advance_past_skipped(self, records: Sequence[Event], failed_seq: int) -> None:
+        """Count the ticks before the record that has failed, which were applied in bulk."""
+        if failed_seq > records[0].seq:
+            last_skipped = records[failed_seq - records[0].seq - 1]
+            self.seq = last_skipped.seq
+            self.now = last_skipped.observed_at
 
     def _count_and_hash(self, emitted: Sequence[Event]) -> None:
         """Add emitted events to the counts of orders and questions, and to the hash of the book's output.
@@ -218,11 +252,10 @@ class BookRunner:
             if type(event) is not ProcessingFailed:  # it belongs to a record that has not been processed
                 self.output_hash = blake2b(self.output_hash + event.id.encode(), digest_size=16).digest()
 
-    def _apply(self, record: Event) -> list[Event]:
-        """Apply one journal record and return its events. Track the executor, halts and the strategy's warm-up."""
-        desk_before = self.running.desk
-        events = self.running.process(record)  # new settings replace the desk
-        desk = self.running.desk
+    def _track(self, record: Event, events: Sequence[Event], desk_before: Desk | None) -> None:
+        """Track the executor, halts and the strategy's warm-up after the book has emitted `events` for a record."""
+        desk = self.running.desk  # new settings replace it
+        self.failure = None
         self.seq = record.seq
         self.now = record.observed_at
 
@@ -239,7 +272,6 @@ class BookRunner:
             self._bars_needed_at_last_answer = record.bars_needed
         elif desk is not desk_before and desk:
             self._on_new_settings(desk_before, desk)
-        return events
 
     def _on_new_settings(self, old_desk: Desk | None, new_desk: Desk) -> None:
         """Start counting the strategy's warm-up again if new settings have changed the strategy, or are the first."""
@@ -261,7 +293,13 @@ class BookRunner:
         return self._executor_watch.reminders(desk) if desk and self.failure is None else []
 
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
+        """Stop the book so that not even a kill is processed, and return the event that reports why."""
+        self.is_stopped_for_good = True
+        return self._stop_until_killed(error, now)
+
+    def _stop_until_killed(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
+        self.is_stopped_for_good |= error.seq <= self.seq_reported_by_other_desk
         self.failure = failure_of(self.name, error, now)
         self._summarized = None
         return self.failure
@@ -320,7 +358,7 @@ class BookRunner:
         if saved.book != self.name or sha256(saved.state).hexdigest() != saved.state_sha256:
             return False
 
-        running = RunningBook(self.name)
+        running = StoppableBook(self.name)
         try:
             encoded = lifted_book_runner(zlib.decompress(saved.state))
             state = msgspec.msgpack.decode(encoded, type=BookRunnerState)
@@ -333,6 +371,7 @@ class BookRunner:
         self.running = running
         self._summarized = None
         self.seq = saved.seq
+        self.read_seq = saved.seq
         self.now = saved.observed_at
         self.software = state.software
         self.orders = state.order_count
@@ -372,7 +411,9 @@ class BookRunner:
         desk = self.running.desk  # None until the book has settings
         instruments = desk.instrument_list if desk else []
         positions = open_positions(desk) if desk else {}
+        stop = self.running.stop if self.running.is_winding_down else None
         unbooked_fill_quantities = unbooked_quantities(desk) if desk else {}
+        unbooked_fill_quantities |= dict.fromkeys(stop.in_doubt if stop else ())
 
         open_order_count = sum(
             len(instrument.orders.working) + len(instrument.orders.protective) for instrument in instruments
@@ -408,6 +449,7 @@ class BookRunner:
             manual=tuple(traded_by_hand[:MAX_NAMED_INSTRUMENTS]),
             locked=awaiting_new_signal,
             valuation=value_of(desk) if desk else None,
+            failure=stop.failure if stop else None,
         )
         return self._summarized
 

@@ -1,4 +1,4 @@
-"""Checks that a book gets each journal record once and in order, for the desk and the paper account alike."""
+"""Checks that a book gets each journal record once and in order."""
 
 from collections.abc import Iterable
 

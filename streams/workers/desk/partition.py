@@ -120,8 +120,8 @@ class DeskPartition:
         runner = self.runners.get(book)
         if runner is None:  # unless it is new or has retired, it has started on another worker
             return seq > 1 and book not in self._retired_books
-        # A book that has failed processes no records, so it falls behind without needing a recovery.
-        return seq > runner.seq + 1 and runner.failure is None
+        # A book that has stopped for good reads no records, so it falls behind without needing a recovery.
+        return seq > runner.read_seq + 1 and not runner.is_stopped_for_good
 
     def find_or_start_runner(self, book: str, first_seq: int) -> BookRunner | None:
         """Return the runner for a book's records from `first_seq` on, or None if the book has retired."""
@@ -250,7 +250,7 @@ class DeskPartition:
             if runner is None:  # the book has retired since the round began
                 continue
 
-            # A book that has stopped keeps its last sound snapshot. One without settings has no desk to save yet.
+            # A stopped book keeps its last sound snapshot until it is killed. One without settings has no desk to save.
             if runner.failure is not None or runner.running.desk is None:
                 continue
 

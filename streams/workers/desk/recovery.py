@@ -151,6 +151,7 @@ def rewind_books_or_stop_if_other_version(
     for runner in disagreeing:
         progress = published[runner.name]
         rewound = partition.runners[runner.name]
+        rewound.seq_reported_by_other_desk = progress.seq
         if runner.software != this_software():
             failure = rewound.stop(runner.takeover_error(progress), rewound.now or time.time_ns())
             partition.publisher.send(failure)

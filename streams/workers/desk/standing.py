@@ -24,7 +24,7 @@ def state_and_stop_prices_of(runner: BookRunner, progress: JournalProcessed | No
     Return None if there is no new `progress` report and the book has not stopped.
     """
     desk = runner.running.desk
-    if runner.failure is not None:
+    if runner.is_stopped:
         state: State = "stopped"
     elif desk and progress:
         state = _state(desk, progress)

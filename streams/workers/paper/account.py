@@ -16,12 +16,13 @@ row, not before it. The fills that follow from either journal are exact.
 """
 
 import zlib
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from heapq import heappop, heappush
 from itertools import pairwise
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import NamedTuple, cast
 
 import msgspec
@@ -52,7 +53,6 @@ from quorum.schemas.events.operations import AccountSaved, JournalProcessed, Sta
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.book_runner import BookRunner
-from quorum.streams.workers.desk.gaps import split_at_gap
 from quorum.streams.workers.desk.progress import build_progress_report, role_key
 from quorum.streams.workers.paper.market_time import MarketTime
 from quorum.streams.workers.paper.rebuild import rebuild_exchange
@@ -110,10 +110,14 @@ class PaperState(msgspec.Struct, frozen=True):
     commanded_at: int = 0
     has_own_executor: bool = False
     market_time: MarketTime = msgspec.field(default_factory=MarketTime)
+    is_winding_down: bool = False
 
 
 class PaperBook:
     """One book at the simulated exchange."""
+
+    _is_winding_down = False
+    """Whether the book has stopped and was killed. Only then may the desk have passed a gap in the journal."""
 
     def __init__(self, name: str, book: Book | None = None, *, is_live: bool = False) -> None:
         """Start at the beginning of the journal, which must contain the settings unless `book` is given.
@@ -148,7 +152,7 @@ class PaperBook:
         self._desk_order_count = 0
         """How many orders and cancels the desk has sent up to that record."""
         self._waiting_records: list[Event] = []
-        """Journal records that the exchange has not processed yet. They continue from `seq` without a gap."""
+        """Journal records that the exchange has not processed yet, in order."""
         self._waiting_frames = deque[_WaitingFrame]()  # the Kafka messages that they came in
         self._waiting_orders: dict[str, tuple[int, Order]] = {}
         """Orders that the exchange has not processed yet, by id, each after its Kafka offset."""
@@ -207,7 +211,7 @@ class PaperBook:
     # Inputs
 
     def add_records(self, offset: int, records: Sequence[Event]) -> None:
-        """Queue the book's records of the journal's frame at Kafka's `offset`. Raises KafkaError if any are missing.
+        """Queue the book's records of the journal's frame at Kafka's `offset`.
 
         If a record shows that the user's own executor trades the book, the simulation stops for good.
         """
@@ -227,14 +231,13 @@ class PaperBook:
             self._stop_simulating_if_own_executor(record for record in new_records if type(record) not in MARKET_EVENTS)
 
     def _without_duplicates(self, records: Sequence[Event]) -> list[Event]:
-        """Return the records that follow those which are processed or waiting. Raises KafkaError at a gap."""
-        last_seq = self.seq + len(self._waiting_records)
-        new_records, after_gap = split_at_gap(records, last_seq)
-        if after_gap:
-            raise KafkaError(
-                f"book {self.name}: entries are missing between {last_seq + len(new_records)} and {after_gap.seq}; "
-                "run `quorum ops lake restore`"
-            )
+        """Return the records that follow those which are processed or waiting."""
+        last_seq = self._waiting_records[-1].seq if self._waiting_records else self.seq
+        new_records = []
+        for record in records:
+            if record.seq > last_seq:
+                new_records.append(record)
+                last_seq = record.seq
         return new_records
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:
@@ -255,6 +258,10 @@ class PaperBook:
         if progress.seq > self._desk_seq:
             self._desk_seq = progress.seq
             self._desk_order_count = progress.orders
+            if isinstance(progress, BookRunner):
+                self._is_winding_down = progress.running.is_winding_down
+            else:
+                self._is_winding_down = progress.failure is not None
 
     def advance_exchange(self, now: int, row: Event | None) -> None:
         """Advance the simulated exchange ahead of the journal: to `now`, or through the market event `row` if given.
@@ -281,7 +288,8 @@ class PaperBook:
     def advance(self) -> None:
         """Run the simulated exchange over the journal records that the desk has processed, with their orders.
 
-        Nothing happens until all those orders have arrived. Raises KafkaError if there are more than the desk reported.
+        Nothing happens until all those orders have arrived. Raises KafkaError if there are more than the desk reported,
+        or if the desk has had records that are missing here.
         """
         if self.has_unexpected_orders:
             raise KafkaError(
@@ -351,13 +359,25 @@ class PaperBook:
         for order in orders:
             orders_by_seq.setdefault(order.seq, []).append(order)
 
-        records = self._waiting_records[: self._desk_seq - self.seq]
-        seq_before = self.seq
+        records = self._waiting_records[: self._count_waiting_up_to(self._desk_seq)]
+        if not self._is_winding_down:
+            self._raise_at_gap(records or self._waiting_records[:1])
         for run in _runs_of(records, orders_by_seq):
             if self._awaits_settings_answer(run[0]):
                 break
             self._process_run(run, orders_by_seq.get(run[-1].seq, ()))
-        self._forget_processed_records(self.seq - seq_before)
+        self._forget_processed_records(self._count_waiting_up_to(self.seq))
+
+    def _count_waiting_up_to(self, seq: int) -> int:
+        return bisect_right(self._waiting_records, seq, key=attrgetter("seq"))
+
+    def _raise_at_gap(self, records: Sequence[Event]) -> None:
+        """Raise KafkaError unless these waiting records continue the processed ones without a gap."""
+        if records[-1].seq != self.seq + len(records):
+            raise KafkaError(
+                f"book {self.name}: entries are missing between {self.seq} and {records[-1].seq}; "
+                "run `quorum ops lake restore`"
+            )
 
     def _process_run(self, run: Sequence[Event], orders: Sequence[Order]) -> None:
         """Process consecutive market events, or a single other record, and then the `orders` that the last caused."""
@@ -641,6 +661,7 @@ class PaperBook:
             commanded_at=self._commanded_at,
             has_own_executor=self.has_own_executor,
             market_time=self._market_time,
+            is_winding_down=self._is_winding_down,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._has_all_checksums,
             offsets=self.resume_offsets(next_offsets),
@@ -687,6 +708,7 @@ class PaperBook:
         self._commanded_at = state.commanded_at
         self.has_own_executor = state.has_own_executor
         self._market_time = state.market_time
+        self._is_winding_down = state.is_winding_down
         return True
 
     def rebuild(self, runner: BookRunner, open_orders: Mapping[str, OrderRequested], now: int) -> None:
@@ -720,11 +742,10 @@ def _runs_of(records: Sequence[Event], seqs_with_orders: Iterable[int]) -> list[
 
     A run also ends with each market event that has caused an order.
     """
-    first_seq = records[0].seq
     other_records = [index for index, record in enumerate(records) if type(record) not in MARKET_EVENTS]
     borders = {0, len(records), *other_records}
     borders.update(index + 1 for index in other_records)
-    borders.update(seq - first_seq + 1 for seq in seqs_with_orders if seq < first_seq + len(records))
+    borders.update(bisect_right(records, seq, key=attrgetter("seq")) for seq in seqs_with_orders)
     return [records[start:end] for start, end in pairwise(sorted(borders))]
 
 

@@ -1,7 +1,7 @@
 """A book on a worker decides the same, however its journal is batched and wherever it is restored."""
 
 from decimal import Decimal
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from unittest.mock import patch
 
 import msgspec
@@ -15,7 +15,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.control import BookChangeRequested, KillSwitchPulled
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.streams.kafka_log import KafkaLog
@@ -29,6 +29,8 @@ from tests.support.streams.papers import replayed
 
 HISTORY = replayed(3, 150)
 JOURNAL = [decode_trusted(encode(entry)) for entry in HISTORY.journal]
+UNTIL_KILL = list(takewhile(lambda entry: type(entry) is not KillSwitchPulled, JOURNAL))
+"""A kill would wind a stopped book down."""
 
 
 def emitted(host: BookRunner, entries: list[Event]) -> list[bytes]:
@@ -101,16 +103,16 @@ def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
     assert host.feed(JOURNAL[20:50]) == []
     assert emitted(host, JOURNAL[30:]) == emitted_after(50)
     gapped = after(10)
-    (failed,) = gapped.feed(JOURNAL[11:])
+    (failed,) = gapped.feed(UNTIL_KILL[11:])
     assert isinstance(failed, ProcessingFailed)
     assert "record 12 follows 10" in failed.error
-    assert (gapped.seq, gapped.feed(JOURNAL[10:])) == (10, [])
+    assert (gapped.seq, gapped.feed(UNTIL_KILL[10:])) == (10, [])
 
 
 @pytest.mark.parametrize("missing", [1, 10, 70])
 def test_stops_at_a_gap_inside_a_batch(missing: int) -> None:
     runner = BookRunner(HISTORY.book.name, HISTORY.book)
-    *events, failed = runner.feed([*JOURNAL[:missing], *JOURNAL[missing + 1 :]])
+    *events, failed = runner.feed([*JOURNAL[:missing], *UNTIL_KILL[missing + 1 :]])
     assert isinstance(failed, ProcessingFailed)
     assert f"record {missing + 2} follows {missing}" in failed.error
     assert runner.seq == missing
@@ -145,7 +147,7 @@ def test_a_failing_book_reports_the_error_once_and_stops() -> None:
     before = host.running.snapshot()
     with patch.object(accounts, "_emit_equity", side_effect=ZeroDivisionError("boom")):
         failed = BookRunner(HISTORY.book.name, HISTORY.book)
-        lines = [event for entry in JOURNAL for event in failed.feed([entry])]
+        lines = [event for entry in UNTIL_KILL for event in failed.feed([entry])]
     assert host.running.snapshot() == before
     if failed.failure is None:
         pytest.fail("nothing failed")

@@ -232,8 +232,10 @@ def test_records_may_wait_for_one_latency_only_while_nothing_is_open() -> None:
 def test_a_gap_in_the_journal_stops_the_book(history: History) -> None:
     book = PaperBook(history.book.name, history.book)
     book.add_records(0, [history.journal[0]])
-    with pytest.raises(KafkaError, match="entries are missing between 1 and 3"):
-        book.add_records(1, [history.journal[2]])
+    book.add_records(1, [history.journal[2]])
+    book.update_progress(build_progress_report("report", history.book.name, 3, history.journal[2].observed_at))
+    with pytest.raises(KafkaError, match="entries are missing between 0 and 3"):
+        book.advance()
 
 
 def test_more_orders_than_the_desk_reported_stop_the_book(history: History) -> None:

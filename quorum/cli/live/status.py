@@ -36,9 +36,9 @@ def status(
     A book's money is `paper` (simulated), `testnet` (a venue's demo account), `REAL MONEY`, or `possibly REAL MONEY`
     (your own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
 
-    The command shows the books of this machine, and those on Kafka: the cluster in QUORUM_KAFKA_BOOTSTRAP or a local
-    broker, and any on which you have started a book from here. It changes nothing, but warns of topic settings that can
-    lose records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
+    The command shows the books of this machine, and those on Kafka: the cluster in QUORUM_KAFKA_BOOTSTRAP, or else a
+    local broker and any on which you have started a book from here. It changes nothing, but warns of topic settings
+    that can lose records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
 
     Example: quorum status --json
     """

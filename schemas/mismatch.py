@@ -33,9 +33,14 @@ class Mismatch(NamedTuple):
     @classmethod
     def of(cls, error: msgspec.ValidationError) -> Mismatch:
         """Return what an error of msgspec says."""
-        problem, place, is_name = str(error), "", False
+        problem = str(error)
+        place = ""
+        is_name = False
         if located := _PLACE.search(problem):
-            problem, place, is_name = problem[: located.start()], located["place"], bool(located["key"])
+            problem = problem[: located.start()]
+            place = located["place"]
+            is_name = bool(located["key"])
+
         for code, pattern in _KINDS.items():
             if found := pattern.match(problem):
                 return cls(code, found.groupdict(), problem, place, is_name)

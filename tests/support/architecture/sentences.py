@@ -100,8 +100,9 @@ class _Sentences:
         return False
 
     def _is_compared(self, sentence: ast.expr, other: ast.expr) -> bool:
-        is_code = ast.unparse(sentence).endswith("reason")  # a reason that is compared whole is one of a few codes
-        return self._is(sentence) and not is_code and _is_words(other)
+        if not (self._is(sentence) and _is_words(other)):
+            return False
+        return not ast.unparse(sentence).endswith(("reason", "finding"))  # compared whole, these are codes
 
 
 def _is_text(annotation: ast.expr | None) -> bool:

@@ -194,7 +194,7 @@ class BookRunner:
 
     def _stop_at_gap(self, after_gap: Event) -> list[Event]:
         """Stop the book because a missing record may be a fill or a kill. Return the report, if this is the first."""
-        remedy = "restore the journal with `quorum ops lake restore`"
+        remedy = "see docs/runbook.md#gap-in-the-journal"
         reason = f"record {after_gap.seq:,} follows {self.read_seq:,}; {remedy}"
         gap = StoppedError("journal", after_gap.id, self.read_seq + 1, reason)
         report: list[Event] = [] if self.is_stopped else [self._stop_until_killed(gap, after_gap.observed_at)]

@@ -5,7 +5,7 @@ from hashlib import sha256
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.migrations.codes import code_of, refusal_code
+from quorum.schemas.migrations.codes import code_of
 
 DUPLICATE = "duplicate"
 """The same event was accepted before, so nothing is lost."""
@@ -17,11 +17,6 @@ UNKNOWN_KEY = "unknown_key"
 WRONG_TOPIC = "wrong_topic"
 INVALID = "invalid"
 """A field has an invalid value. A record whose type cannot even be told is `unreadable` instead."""
-
-
-def reason_class(reason: str) -> str:
-    """Return the code of a refusal for a reader that has only its sentence."""
-    return refusal_code(reason)
 
 
 def distinct_letters(events: Iterable[Event]) -> Iterator[RecordRefused]:

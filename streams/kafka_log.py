@@ -13,6 +13,7 @@ from confluent_kafka import KafkaException, Message
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.migrations.codes import code_of
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS, TARGETS, TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.backlog_watch import unread_inputs
@@ -360,5 +361,5 @@ def _outcome_if_refused(message: Message, command_id: str) -> CommandOutcome | N
     letter = read_trusted(message, RecordRefused)
     # A dead letter's key is the refused event's id, cut to 100 characters.
     if letter is not None and letter.key == command_id[:100] and letter.position.startswith(f"{CONTROL}/"):
-        return CommandOutcome(refusal=letter.reason)
+        return CommandOutcome(refusal=letter.reason, refusal_code=code_of(letter))
     return None

@@ -17,7 +17,7 @@ from quorum.api.served_books import ServedBooks
 from quorum.schemas.checks import check
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.schemas.events.control import Command, KillSwitchPulled
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.refusals import DUPLICATE
 from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome, Status
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class Commander:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
             wait_s = 0
         outcome = await self._follow(event_log, caller, event, earlier, wait_s)
-        if not outcome.seq and reason_class(outcome.refusal) in (DUPLICATE, "conflict"):
+        if not outcome.seq and outcome.refusal_code in (DUPLICATE, "conflict"):
             await self._sources.until(entry, wait_s)  # the first attempt is in the journal, but may not be read yet
             earlier = entry()
             outcome = await self._follow(event_log, caller, event, earlier, wait_s) if earlier else CommandOutcome()

@@ -9,8 +9,6 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.migrations.v0_6.alerts import alert_code
 from quorum.schemas.migrations.v0_6.refusals import refusal_code
 
-__all__ = ["code_of", "is_stored_form", "refusal_code"]
-
 _ADDED_FIELDS = frozenset({"code", "facts"})
 
 

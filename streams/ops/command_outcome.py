@@ -45,6 +45,8 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     """Number of the command's journal record; 0 if no sequencer has processed the command."""
     refusal: str = ""
     """Why the sequencer, the desk or risk has refused the command; empty if none has."""
+    refusal_code: str = ""
+    """The code of the dead letter, if it is the sequencer that has refused the command."""
     processed_seq: int = 0
     """Last journal record that the desk has processed."""
     stop_reason: str = ""

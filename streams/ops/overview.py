@@ -45,7 +45,8 @@ from quorum.schemas.events.operations import (
 )
 from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.refusals import CONFLICT, DUPLICATE, reason_class
+from quorum.schemas.migrations.codes import code_of
+from quorum.schemas.refusals import CONFLICT, DUPLICATE
 from quorum.schemas.topics import (
     BOOKS,
     CONTROL,
@@ -114,7 +115,7 @@ class Overview:
             # A command that was refused only for its repeated id is in the journal already.
             source_topic_and_offset = event.position
             is_command = source_topic_and_offset.startswith(f"{CONTROL}/")
-            if is_command and reason_class(event.reason) not in (DUPLICATE, CONFLICT):
+            if is_command and code_of(event) not in (DUPLICATE, CONFLICT):
                 command_id = event.key  # a dead letter's key is the id of the refused record
                 self._sequencer_refused_ids.add(command_id)
             return

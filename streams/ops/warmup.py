@@ -5,7 +5,7 @@ from logging import getLogger
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
-from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.refusals import DUPLICATE
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.commands import command
@@ -44,7 +44,7 @@ class WarmUpSender(WorkerService):
                 outcome = command(self._event_log, history, WAIT_S)
 
                 # A refusal as a duplicate means that an earlier try has reached the journal.
-                if outcome.seq > 0 or reason_class(outcome.refusal) == DUPLICATE:
+                if outcome.seq > 0 or outcome.refusal_code == DUPLICATE:
                     log.info("history given", extra={"book": history.key, "instrument": history.instrument})
                     return
             yield PAUSE_S

@@ -64,12 +64,6 @@ def dead_letter(record: RawRecord, error: RefusedError, now: int) -> RecordRefus
     )
 
 
-def refusal(record: RawRecord, key: str, reason: str, now: int) -> RecordRefused:
-    """Return the dead letter of a record that is refused without an error."""
-    letter = dead_letter(record, RefusedError("record", "", reason, key), now)
-    return msgspec.structs.replace(letter, reason=reason, code=None, facts={})
-
-
 class RecordHead(msgspec.Struct, gc=False):
     """The fields that a journal record has in every version."""
 

@@ -13,9 +13,11 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 CALLER = Credential(kind="token", name="ann", scopes=frozenset({"operate"}), expires_s=0)
 
 
-def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
+def send(monkeypatch: pytest.MonkeyPatch, code: str) -> Receipt:
     """Send a command that is refused, to a book whose journal has a command of that id as entry 7."""
-    monkeypatch.setattr("quorum.streams.ops.commands.command", Mock(return_value=CommandOutcome(refusal=refusal)))
+    monkeypatch.setattr(
+        "quorum.streams.ops.commands.command", Mock(return_value=CommandOutcome(refusal="no", refusal_code=code))
+    )
     monkeypatch.setattr(
         "quorum.streams.ops.commands.wait_for_effect", Mock(return_value=CommandOutcome(seq=7, processed_seq=7))
     )
@@ -26,10 +28,10 @@ def send(monkeypatch: pytest.MonkeyPatch, refusal: str) -> Receipt:
 
 
 def test_a_refusal_is_reported_without_waiting_for_an_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    receipt = send(monkeypatch, "the signature is wrong")
+    receipt = send(monkeypatch, "invalid")
     assert (receipt.status, receipt.seq, receipt.is_repeat) == ("refused", 0, False)
 
 
 def test_a_duplicate_reports_the_outcome_of_the_first_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
-    receipt = send(monkeypatch, "id: is a duplicate of an event taken before")
+    receipt = send(monkeypatch, "duplicate")
     assert (receipt.status, receipt.seq, receipt.is_repeat) == ("done", 7, True)

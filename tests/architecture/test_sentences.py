@@ -57,7 +57,6 @@ WITHOUT_A_CODE = {
     "quorum/reports/measures/shortfalls.py:on_position_wanted",
     "quorum/reports/web/parts/trades.js",
     "quorum/research/gap/incidents.py:_of_orders",
-    "schemas/refusals.py:reason_class",
 }
 """These still read a reason of our own, because its event has no code yet. Add nothing here."""
 

@@ -30,7 +30,7 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
-from quorum.schemas.refusals import reason_class
+from quorum.schemas.migrations.codes import code_of
 
 prometheus.disable_created_metrics()  # type: ignore[no-untyped-call] # they add a series per counter
 REGISTRY = prometheus.CollectorRegistry(auto_describe=True)
@@ -157,7 +157,7 @@ class SequencerMeter:
                 self._seqs[book] = seq
         for dead_letter in dead_letters:
             topic, _, _ = dead_letter.position.partition("/")  # it is "topic/partition/offset"
-            REFUSED.labels(topic, reason_class(dead_letter.reason)).inc()
+            REFUSED.labels(topic, code_of(dead_letter)).inc()
 
 
 class LagMeter:

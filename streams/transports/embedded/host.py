@@ -23,6 +23,7 @@ from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
@@ -34,7 +35,7 @@ from quorum.streams.transports.embedded.database import PAGE_ROWS
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import POLL_S, URGENT_INPUTS, Cursor, record_of
-from quorum.streams.transports.raw_records import RawRecord, local_record, read_head_with_checksum, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter, local_record, read_head_with_checksum
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
@@ -538,7 +539,10 @@ class EmbeddedRunner(WorkerService):
             if self._book_name in reading_books:
                 self._numbering.append(event, self._book_name, now, records, self._oldest_overtaken_at(raw_input))
             elif reading_books:
-                dead_letters.append(refusal(raw_input, event.id, f"only the book {self._book_name} runs here", now))
+                error = RefusedError(
+                    type(event).__name__, "book", f"only the book {self._book_name} runs here", event.id
+                )
+                dead_letters.append(dead_letter(raw_input, error, now))
             else:
                 self._sequencer_meter.count_input_without_book(raw_input.topic)
         return records, dead_letters

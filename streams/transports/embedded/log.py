@@ -18,6 +18,7 @@ from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
 from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import RecordRefused, StateSaved
+from quorum.schemas.migrations.codes import code_of
 from quorum.schemas.topics import (
     CONTROL,
     DEAD_LETTERS,
@@ -114,7 +115,7 @@ class EmbeddedLog(EventLog):
         # The book has read it, so it is either among the dead letters or in the journal.
         for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
             if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
-                return CommandOutcome(refusal=letter.reason)
+                return CommandOutcome(refusal=letter.reason, refusal_code=code_of(letter))
         heads = (read_head(row.value) for row in self._rows_newest_first(CONTROL, by_stream=True))
         return CommandOutcome(seq=next(head.seq for head in heads if head.id == command.id))
 

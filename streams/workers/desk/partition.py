@@ -10,6 +10,7 @@ from logging import getLogger
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
@@ -22,7 +23,7 @@ from quorum.streams.supervisor.monitoring.metrics import (
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.records import JournalFrame
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, dead_letter
 from quorum.streams.workers.desk.batches import RecordBatch
 from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.outbox import Outbox
@@ -98,7 +99,8 @@ class DeskPartition:
         Skipping it cannot hide a lost journal record, because those of a book are numbered.
         """
         raw = RawRecord(JOURNAL, self.number, stray_frame.offset, timestamp_ms=0, value=stray_frame.value)
-        letter = refusal(raw, "", "record is not a journal record; who can write to the journal?", time.time_ns())
+        error = RefusedError("record", "", "is not a journal record; who can write to the journal?")
+        letter = dead_letter(raw, error, time.time_ns())
         self.publisher.send(letter)
         log.critical(
             "journal record is not an entry; check who can write to the journal", extra={"position": letter.position}

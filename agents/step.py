@@ -351,7 +351,7 @@ def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
 
 def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an exit may be sent although the book still waits for a backlog, a bar or an answer."""
-    if orders.is_exit_final(desk, instrument):
+    if goals.is_exit_final(desk, instrument):
         return True
 
     # A portfolio's weights, a vote, or the rest of a backlog may still change the goal.

@@ -17,7 +17,6 @@ from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import (
-    DECLINED,
     EXTERNAL,
     NO_POWER,
     Booking,
@@ -25,6 +24,7 @@ from quorum.schemas.events.execution import (
     OrderFilled,
     forced_by,
     role_name,
+    why_declined,
 )
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
@@ -232,8 +232,8 @@ def why_entry_missed(
     # A manual entry, and one that the account cannot take, are not tried again. So a person must know.
     if instrument.goal.is_manual and has_expired_unfilled:
         return Problem("manual_entry_expired")
-    if reason.startswith(DECLINED) and not entry.is_canceling:
-        return Problem("entry_declined", unfilled=unfilled, detail=reason.removeprefix(DECLINED))
+    if (detail := why_declined(reason)) is not None and not entry.is_canceling:
+        return Problem("entry_declined", unfilled=unfilled, detail=detail)
 
     # Otherwise only a market order at a real venue is expected to fill in full.
     waits_for_price = entry.params.limit or entry.params.trigger or book.execution.entries_rest

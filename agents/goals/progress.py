@@ -20,7 +20,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO
 from quorum.schemas.alerts.catalog import Problem
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.execution import CUT_SHORT, DECLINED, PASSED
+from quorum.schemas.events.execution import CUT_SHORT, PASSED, why_declined
 
 _END_REASON_TEXTS: dict[EndReason, str] = {
     "stop": "its stop has closed the position",
@@ -134,6 +134,12 @@ def apply_deadlines(desk: Desk, instrument: InstrumentState) -> None:
         close_and_lock_side(desk, instrument, goal.time_limit_side, "time limit")
     else:  # the target named no side, as with stop entries in both directions
         close_and_lock_both_sides(desk, instrument, "time limit")
+
+
+def is_exit_final(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether no signal can take an exit back: an operator's, a restriction's, or the rest of a closed trade."""
+    is_closing = instrument.trade is not None and instrument.trade.ended_by is not None
+    return is_closing or instrument.goal.is_manual or bool(desk.restriction_on(instrument, "close"))
 
 
 # Entries
@@ -257,7 +263,7 @@ def _resolve_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, entry: 
         return
 
     # The account cannot take the order, or it was a manual trade, which is tried once.
-    is_declined = reason.startswith(DECLINED) and is_ended_by_venue
+    is_declined = why_declined(reason) is not None and is_ended_by_venue
     if is_declined or goal.is_manual:
         drop_leg(desk, instrument, leg)
         return

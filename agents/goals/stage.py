@@ -10,7 +10,7 @@ from quorum.agents.goals import adoption, conversions, exits, manual, progress, 
 from quorum.agents.goals.fills import keep_taken_over, on_fill
 from quorum.agents.goals.following import on_market_data
 from quorum.agents.goals.levels import holding_levels, is_tighter, keep_stop, move_stop, passed_level, wanted_stop
-from quorum.agents.goals.progress import on_adjustment
+from quorum.agents.goals.progress import is_exit_final, on_adjustment
 from quorum.agents.goals.sizer import needs_sizing, size_entries
 from quorum.agents.goals.sources import on_auction, on_targets, on_weights, voted_weights
 from quorum.agents.instrument import InstrumentState
@@ -30,6 +30,7 @@ from quorum.schemas.events.targets import TargetsStated
 __all__ = [
     "accepts",
     "holding_levels",
+    "is_exit_final",
     "is_tighter",
     "keep_stop",
     "keep_taken_over",

@@ -166,12 +166,6 @@ def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, app
         auctions.warn_of_missed_close(desk, instrument, request)
 
 
-def is_exit_final(desk: Desk, instrument: InstrumentState) -> bool:
-    """Return whether no signal can take an exit back: an operator's, a restriction's, or the rest of a closed trade."""
-    is_closing = instrument.trade is not None and instrument.trade.ended_by is not None
-    return is_closing or instrument.goal.is_manual or bool(desk.restriction_on(instrument, "close"))
-
-
 def place_protection(
     desk: Desk,
     instrument: InstrumentState,

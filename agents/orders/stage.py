@@ -15,7 +15,6 @@ from quorum.agents.orders.protection import forget_closed_lots, reconcile_protec
 from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
 from quorum.agents.orders.requests import (
     cancel_entries,
-    is_exit_final,
     place_entry,
     place_exit,
     place_takeover,
@@ -33,7 +32,6 @@ __all__ = [
     "clear_rejection_backoffs",
     "forget_closed_lots",
     "is_at_rest",
-    "is_exit_final",
     "on_adjustment",
     "on_event",
     "on_fill",

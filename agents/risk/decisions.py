@@ -12,11 +12,10 @@ from quorum.agents.breakers.timetable import flat_period
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, styles
 from quorum.agents.goals.levels import is_voted_stop
-from quorum.agents.goals.progress import drop_leg
+from quorum.agents.goals.progress import drop_leg, is_exit_final
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.orders.requests import is_exit_final
 from quorum.agents.policy.rejections import EXIT_BARS, Rejection, retry_bars
 from quorum.agents.policy.sizing import expiry_before_close, fill_timeout_s
 from quorum.agents.risk.checks import all_failed_checks, collar_price

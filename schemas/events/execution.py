@@ -56,6 +56,9 @@ LIQUIDATION = f"{EXTERNAL}liquidation"
 SETTLEMENT = f"{EXTERNAL}settlement"
 """How the `order` of a fill begins if the venue closed the position itself."""
 _TAKER: Literal["taker"] = "taker"
+
+# These reasons for a cancel are codes, although they read like sentences. Users' executors write them, and stored
+# journals contain them, so none may be reworded.
 PASSED = "the price has passed its stop or take-profit"
 """Reason for which the simulated exchange cancels an entry that would be closed at once."""
 AT_LIMIT = "the position would be worth more than max_notional"
@@ -76,6 +79,11 @@ TAKEN_OVER = "/taken-over"
 """Ends the id of a fill that has moved a position from the account's owner to the book, without a trade."""
 OPPOSED = "the book holds the other side"
 """Reason for which a stop entry is canceled when it triggers."""
+
+
+def why_declined(reason: str) -> str | None:
+    """Return the words for people that follow the code `DECLINED` in a cancel's reason, or None if it has another."""
+    return reason.removeprefix(DECLINED) if reason.startswith(DECLINED) else None
 
 
 class Trail(Record, frozen=True, kw_only=True):

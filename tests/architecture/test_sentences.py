@@ -49,14 +49,12 @@ ANY_WORDING = {
     "quorum/research/frames/cells.py:refuse": "fills in a placeholder",
     "quorum/runs/caveat.py:for_frames": "shows instruments without their venue",
     "quorum/runs/caveat.py:spelled": "fills in a placeholder",
+    "schemas/events/execution.py:why_declined": "separates a code from the words after it",
 }
 """Where a sentence is touched in a way that works whatever it says, and how."""
 WITHOUT_A_CODE = {
-    "agents/breakers/faults.py:why_entry_missed",
-    "agents/goals/progress.py:_resolve_leg",
     "quorum/reports/measures/shortfalls.py:on_position_wanted",
     "quorum/reports/web/parts/trades.js",
-    "quorum/research/gap/incidents.py:_of_orders",
 }
 """These still read a reason of our own, because its event has no code yet. Add nothing here."""
 

@@ -11,7 +11,7 @@ from quorum.market.frame import BAR, Frame
 from quorum.research.gap.session import LiveSession
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import BacklogFound
-from quorum.schemas.events.execution import DECLINED, NO_POWER, OrderCanceled, OrderRejected
+from quorum.schemas.events.execution import NO_POWER, OrderCanceled, OrderRejected, why_declined
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.migrations.codes import code_of
 
@@ -89,7 +89,7 @@ def _against(name: str, live: Frame, bars: dict[int, int], reference: Frame) -> 
 def _of_orders(session: LiveSession) -> Iterator[Incident]:
     for entry in session.entries:
         if isinstance(entry, OrderRejected) or (
-            isinstance(entry, OrderCanceled) and entry.reason.startswith((NO_POWER, DECLINED))
+            isinstance(entry, OrderCanceled) and (entry.reason == NO_POWER or why_declined(entry.reason) is not None)
         ):
             yield Incident("refused order", entry.observed_at, entry.observed_at, entry.key, entry.reason)
     for alert in session.derived(AlertRaised):

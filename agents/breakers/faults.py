@@ -215,7 +215,8 @@ def report_failed_order(desk: Desk, instrument: InstrumentState, ended_order: Or
 
     # Only a stop or a take-profit has a level. Its old order still protects the position, so one warning is enough.
     elif ended_order.level and is_rejection and backoff.count == 1:
-        desk.alert("level_not_moved", name, instrument=name, role=role_name(role), price=ended_order.level.price)
+        price = ended_order.level.price or "its new level"  # one at a distance has no price yet
+        desk.alert("level_not_moved", name, instrument=name, role=role_name(role), price=price)
 
 
 def why_entry_missed(

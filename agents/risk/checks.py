@@ -9,7 +9,6 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
 from quorum.agents.breakers.markets import breaker_about_to_trip
@@ -25,8 +24,6 @@ from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick,
 from quorum.ledger.rates import MAX_RATE_AGE_NS
 from quorum.market.bars import LATE_BAR_S
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
-from quorum.schemas.book.check_row import CheckRow
-from quorum.schemas.book.pre_trade import CHECKS
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S, RiskSettings
 from quorum.schemas.events.decisions import Checked
 
@@ -102,25 +99,6 @@ def check_entry(desk: Desk, entry: OrderIntent, checks: list[PreTradeCheck]) -> 
     outcome = run_checks(desk, entry, checks)
     entry.passed_checks += outcome.passed_checks
     return outcome.rejection
-
-
-def all_failed_checks(desk: Desk, entry: OrderIntent, first_rejection: Rejection) -> tuple[Checked, ...]:
-    """Return the check that has rejected an entry, followed by all other pre-trade checks that it would fail."""
-    rejections = [first_rejection]
-    if entry.instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
-        for check in desk.cached(enabled_entry_checks) + desk.cached(enabled_count_checks):
-            rejection = run_checks(desk, entry, [check]).rejection
-            if rejection and rejection not in rejections:
-                rejections.append(rejection)
-
-    # A rejection for too small a size brings its own list, of the limits that are full.
-    return first_rejection.checks + tuple(
-        Checked(
-            limit=rejection.limit, limit_value=rejection.limit_value, value=rejection.value, reason=rejection.reason
-        )
-        for rejection in rejections
-        if not rejection.checks
-    )
 
 
 # Whether the instrument may be traded now
@@ -414,23 +392,3 @@ def check_position_count(desk: Desk, entry: OrderIntent) -> CheckResult | None:
     count = len(slots.symbols_with_slot(desk))
     max_count = desk.decimal_limits["max_positions"]
     return CheckResult(count < max_count, max_count, count)
-
-
-def enabled_entry_checks(desk: Desk) -> list[PreTradeCheck]:
-    """Return the book's checks of a single entry, in order. An entry that fails one asks for no headroom."""
-    return _enabled(desk, [row for row in CHECKS if not row.counts])
-
-
-def enabled_count_checks(desk: Desk) -> list[PreTradeCheck]:
-    """Return the book's checks that count entries. They are applied last, as each entry is approved."""
-    return _enabled(desk, [row for row in CHECKS if row.counts])
-
-
-def _enabled(desk: Desk, rows: list[CheckRow]) -> list[PreTradeCheck]:
-    """Return the checks whose setting is not empty, each with its function. A check without a setting is always on."""
-    settings = asdict(desk.book.breakers) | asdict(desk.limits)
-    return [
-        PreTradeCheck(row.reason.code, row.limit, globals()[row.function])
-        for row in rows
-        if settings.get(row.limit, True) not in (None, (), {})
-    ]

@@ -18,7 +18,8 @@ from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import EXIT_BARS, Rejection, retry_bars
 from quorum.agents.policy.sizing import expiry_before_close, fill_timeout_s
-from quorum.agents.risk.checks import all_failed_checks, collar_price
+from quorum.agents.risk.checks import collar_price
+from quorum.agents.risk.enabled_checks import all_failed_checks
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.risk.proposals import propose_entry, propose_exit, propose_takeover
 from quorum.agents.state.goals import PriceLevel

@@ -14,6 +14,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import NO_ROOM, WAITING_FOR_EXITS, Rejection
 from quorum.agents.risk import approvals, cash, checks, decisions, slots
+from quorum.agents.risk.enabled_checks import enabled_count_checks, enabled_entry_checks
 from quorum.agents.risk.headroom import (
     Allocation,
     ApprovedSize,
@@ -55,7 +56,7 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Rejection:
     """Return the size that the checks and limits would allow one entry, or its rejection. Nothing is logged."""
     if rejection := checks.restriction_rejection(desk, entry.instrument):
         return rejection
-    for list_checks in checks.enabled_entry_checks, checks.enabled_count_checks:
+    for list_checks in enabled_entry_checks, enabled_count_checks:
         enabled_checks = desk.cached(list_checks)
         if rejection := checks.run_checks(desk, entry, enabled_checks).rejection:
             return rejection
@@ -226,7 +227,7 @@ def _size_or_reject(
             return Rejection(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # The limits on counts are checked only now, because each approval in this batch counts towards them.
-    if rejection := checks.check_entry(desk, entry, desk.cached(checks.enabled_count_checks)):
+    if rejection := checks.check_entry(desk, entry, desk.cached(enabled_count_checks)):
         return rejection
 
     # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.

@@ -15,6 +15,7 @@ from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import recall
 from quorum.agents.policy.rejections import Rejection
 from quorum.agents.risk import approvals, checks, decisions
+from quorum.agents.risk.enabled_checks import enabled_entry_checks
 from quorum.agents.state.risk import Deferral
 from quorum.ledger.money import plain, to_cent
 from quorum.schemas.events.decisions import Checked, Route
@@ -106,7 +107,7 @@ def check_entries(
             blocked_sides.append(side)
             continue
 
-        rejection = rejection or checks.check_entry(desk, entry, desk.cached(checks.enabled_entry_checks))
+        rejection = rejection or checks.check_entry(desk, entry, desk.cached(enabled_entry_checks))
         if rejection:
             decisions.reject(desk, entry, rejection, entry.previous_deferral)
             blocked_sides.append(side)

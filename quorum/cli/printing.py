@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from rich.text import Text
 
+    from quorum.runs.caveat import Caveat
+
 FAILED = 1
 """Exit code of a command that ran, and found a fault or left work undone."""
 LONGEST_WHOLE_WORD = 24
@@ -44,8 +46,9 @@ def tell(*sentences: str) -> None:
     sys.stderr.writelines(f"quorum: {without_logins(sentence)}\n" for sentence in sentences)
 
 
-def warn(*sentences: str) -> None:
+def warn(*warnings: str | Caveat) -> None:
     """Print warnings on standard error. The page that has started the command shows them too."""
+    sentences = [str(warning) for warning in warnings]
     tell(*(f"warning: {sentence}" for sentence in sentences))
     if is_job():
         from quorum.runtime.job_records import Warned, send

@@ -15,7 +15,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS, Fact
 
 ALERTS: dict[str, AlertRow] = DESK_ALERTS | COMMAND_ALERTS | WORKER_ALERTS
 
-type GivenFact = str | float | Decimal | Problem
+type GivenFact = str | int | float | Decimal | Problem
 """A fact as the code that raises an alert has it."""
 
 

@@ -17,7 +17,7 @@ from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
-from quorum.connectors.models.provider import corrected
+from quorum.connectors.models.provider import CallError, corrected
 from quorum.projection.wording.evidence import Answer, Signal
 from quorum.runs.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -218,7 +218,7 @@ def _calls(
     calls: list[ExplainedCall] = []
     for started in sorted(starts, key=lambda event: (event.observed_at, event.attempt)):
         before = calls[-1].ended if calls and started.attempt > 1 else None
-        wrong = before.detail if before and before.outcome == "unparsable" else ""
+        wrong = CallError(before.outcome, before.detail) if before and before.outcome == "unparsable" else None
         if prompt and (started.sent == WITH_RESULTS or not (started.session or started.sent)):
             own = {each.step: each for each in steps if each.session == started.session}
             sent = started.sent_sha256 == sent_sha256(corrected(with_results(prompt, own.values()), wrong))

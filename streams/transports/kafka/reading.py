@@ -1,7 +1,7 @@
 """Reads topics: `Reader` is the only code that connects a consumer, and the functions read ranges with it."""
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from logging import getLogger
@@ -252,7 +252,7 @@ class Reader:
 
 def read_partition(
     kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None, *, known_end: int | None = None
-) -> Iterator[Message]:
+) -> Generator[Message]:
     """Yield a partition's committed records at the offsets [start, end), or up to its current end.
 
     During a change of leader, a broker may report the partition's end too early. So an end counts only from the offset

@@ -11,7 +11,7 @@ import pytest
 
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.prompts import render, sent_sha256
-from quorum.connectors.models.provider import corrected
+from quorum.connectors.models.provider import CallError, corrected
 from quorum.projection.wording.evidence import explain
 from quorum.reports.explain.text import order_lines
 from quorum.runs.cassette import CassetteWriter
@@ -101,7 +101,7 @@ def calls_of(request: VerdictRequested, sent: tuple[str, str]) -> list[Event]:
 
 def digests(request: VerdictRequested) -> tuple[str, str]:
     rendered = render(request)
-    return sent_sha256(rendered), sent_sha256(corrected(rendered, UNFIT))
+    return sent_sha256(rendered), sent_sha256(corrected(rendered, CallError("unparsable", UNFIT)))
 
 
 def write(path: Path, events: Iterable[Event]) -> None:

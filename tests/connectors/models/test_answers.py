@@ -20,7 +20,7 @@ from quorum.connectors.models.answers import (
 )
 from quorum.connectors.models.prices import MARGIN_TOKENS
 from quorum.connectors.models.prompts import render
-from quorum.connectors.models.provider import corrected, quotable
+from quorum.connectors.models.provider import CallError, corrected, quotable
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
@@ -191,7 +191,9 @@ def test_the_strict_schema_requires_every_field_and_allows_null_numbers() -> Non
 def test_schema_tool_text_and_correction_fit_in_the_token_margin() -> None:
     rendered = render(question())
     longest = "x" * 1_000  # longer than any AnswerError message
-    added = len(json.dumps(grammar_schema())) + len(FORM) + len(corrected(rendered, longest).user)
+    added = (
+        len(json.dumps(grammar_schema())) + len(FORM) + len(corrected(rendered, CallError("unparsable", longest)).user)
+    )
     assert added - len(rendered.user) < MARGIN_TOKENS
     with pytest.raises(AnswerError) as unfit:
         parse(json.dumps({**VOTE, "x" * 10_000: 1}))
@@ -200,9 +202,11 @@ def test_schema_tool_text_and_correction_fit_in_the_token_margin() -> None:
 
 def test_a_correction_is_appended_to_the_user_prompt() -> None:
     rendered = render(question())
-    assert corrected(rendered, "") is rendered
-    assert corrected(rendered, "Be brief.") == rendered._replace(user=corrected(rendered, "Be brief.").user)
-    assert corrected(rendered, "Be brief.").user.startswith(rendered.user)
+    again = corrected(rendered, CallError("unparsable", "Be brief."))
+    assert corrected(rendered, None) is rendered
+    assert again == rendered._replace(user=again.user)
+    assert again.user.startswith(rendered.user)
+    assert "Be brief." in again.user
     assert render(replace(question(), id="another")) == rendered
 
 

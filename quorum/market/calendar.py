@@ -41,15 +41,23 @@ class Calendar:
         """List the sessions. Where two overlap, the second begins when the first ends."""
         dates, opens, closes = local_sessions(hours)
         opens = _utc(hours, opens)
-        closes = np.maximum.accumulate(_utc(hours, closes))
+        closes = _utc(hours, closes)
+        closes = np.maximum.accumulate(closes)
         opens[1:] = np.maximum(opens[1:], closes[:-1])
-        self.dates, self.opens, self.closes = (column[opens < closes] for column in (dates, opens, closes))
+        is_open = opens < closes
+        # Typed here, because mypy takes minutes to infer NumPy's types through the lines below.
+        self.dates: Ints = dates[is_open]
+        self.opens: Ints = opens[is_open]
+        self.closes: Ints = closes[is_open]
         self.days, firsts = np.unique(self.dates, return_index=True)
         self.day_opens = self.opens[firsts]
-        self.day_closes = self.closes[np.append(firsts[1:], 0) - 1]
-        self.usual_day = int(np.add.accumulate(self.closes[firsts[-1] :] - self.opens[firsts[-1] :])[-1])
+        next_firsts: Ints = np.append(firsts[1:], 0)
+        self.day_closes = self.closes[next_firsts - 1]
+        lengths: Ints = self.closes - self.opens
+        self.usual_day = int(lengths[firsts[-1] :].sum())
         """Trading time in an ordinary day of the present hours."""
-        self._pauses = self.closes[np.append(self.opens[1:] > self.closes[:-1], True)]
+        has_pause_after = self.opens[1:] > self.closes[:-1]
+        self._pauses = self.closes[np.append(has_pause_after, True)]
 
     @_remembered
     def opens_at(self, now: int) -> int:
@@ -89,7 +97,7 @@ class Calendar:
         last = (self.days.searchsorted(end) if has_both_dates else self.day_closes.searchsorted(end, "right")) - 1
         if length == NS_PER_DAY:
             first = max(first, last)
-        return self.day_opens.item(min(first, len(self.days) - 1)), self.day_closes.item(last)
+        return self.day_opens.item(min(int(first), len(self.days) - 1)), self.day_closes.item(last)
 
     def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
         """Return the times at which trading began and ended within each bar, as two arrays. All values are in ns.
@@ -141,10 +149,11 @@ class SessionClock(Clock):
     def __init__(self, calendar: Calendar, *, counts_days: bool) -> None:
         """With `counts_days`, each trading day counts as 24 hours, so that two days are two daily bars."""
         opens, closes = (calendar.day_opens, calendar.day_closes) if counts_days else (calendar.opens, calendar.closes)
-        counts = np.full(len(opens), NS_PER_DAY) if counts_days else closes - opens
+        counts: Ints = np.full(len(opens), NS_PER_DAY) if counts_days else closes - opens
         self._closes = closes
-        self._totals = np.add.accumulate(counts)
-        self._sessions = np.stack([opens, closes - opens, self._totals - counts, counts], axis=1)
+        self._totals: Ints = np.add.accumulate(counts)
+        columns: list[Ints] = [opens, closes - opens, self._totals - counts, counts]
+        self._sessions = np.stack(columns, axis=1)
 
     def age(self, since: int, now: int) -> int:
         """Return how long the market was open between two times, in ns."""

@@ -189,7 +189,8 @@ class Target:
         policy = response.headers.get("content-security-policy", "")
         assert route.method == "WS" or (policy.startswith("default-src") and "unsafe" not in policy), route
         if response.status in (401, 403) and kind == "application/json" and text:
-            assert list(json.loads(text)) == ["detail"], route
+            refusal = json.loads(text)
+            assert (list(refusal), refusal["facts"]) == (["detail", "code", "facts"], {}), route
         return response.status
 
 

@@ -24,7 +24,7 @@ def send(caller: httpx2.Client, command: str, key: str = "", **more: Any) -> dic
     """Return the receipt of a command, with the HTTP status as `code`."""
     body = {"command": command, "reason": f"time to {command}", "wait_s": PATIENCE_S, **more}
     response = caller.post("/api/v1/books/live:btc/commands", json=body, headers={"idempotency-key": key})
-    return {"code": response.status_code, **response.json()}
+    return response.json() | {"code": response.status_code}
 
 
 def test_each_command_is_journaled_with_who_and_why(kafka: Kafka) -> None:

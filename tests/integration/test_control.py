@@ -118,7 +118,7 @@ def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: py
         wait_for(lambda: "already flat" in patiently("control", "trade", "btc", BTC, "flat").err)
         opened = patiently("control", "trade", "btc", BTC, "long", "--stop", "90", "--max-quantity", "0.1")
         assert "risk approved an order to buy 0.1 to open" in opened.out
-        request = opened.out.split()[-1].removesuffix(")")
+        request = opened.out.partition("(request ")[2].partition(")")[0]
         assert [patiently("control", "decline", "btc", request).code for _ in range(2)] == [0, 2]
 
 

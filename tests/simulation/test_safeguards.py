@@ -73,6 +73,12 @@ BUGS = {
     "a halt is imagined": Bug(
         "risk.checks.restriction_rejection", lambda *_: Rejection("breaker", "drawdown"), "false refusal"
     ),
+    "a flash move is imagined": Bug(
+        "risk.checks.breaker_about_to_trip",
+        lambda desk, *_: "flash_move" if desk.book.breakers.flash_move_pct else "",
+        "false refusal",
+        seed=11,
+    ),
     "a fresh price counts as stale": Bug(
         "risk.checks.run_checks", lambda *_: ChecksOutcome(Rejection("stale price"), []), "false refusal"
     ),

@@ -25,7 +25,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -56,9 +56,9 @@ from quorum.schemas.events.execution import (
     OrderRequested,
     PositionAdjusted,
 )
-from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.operations import AlertRaised
-from tests.support.simulation.accounts import MARKET, ZERO, Accounts, Violation
+from tests.support.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
 from tests.support.simulation.actions import Action
 from tests.support.simulation.entries import wrong_entries
 from tests.support.simulation.exits import mismanaged
@@ -238,6 +238,18 @@ class Checker:
     def price_age_s(self, instrument: str) -> float:
         """Return the age of an instrument's last price, in seconds of trading time."""
         return self._freshness.age_s(self.book, instrument, self._now)
+
+    def last_close(self, instrument: str) -> Decimal | None:
+        """Return the close of the book's last bar before that of an instrument's last price. Quotes make no bars."""
+        last = self.last_market_event.get(instrument)
+        for each in reversed(self._market):
+            is_traded = each.key == instrument and isinstance(each, BarClosed | TradeTicked)
+            if is_traded and last and self._bar_of(each) < self._bar_of(last):
+                return price_of(each)
+        return None
+
+    def _bar_of(self, event: Event) -> int:
+        return (event.occurred_at - isinstance(event, BarClosed)) // (self.book.features.bar_s * NS_PER_S)
 
     def is_catching_up(self) -> bool:
         """Return whether the book works through a backlog, in which it follows no target."""

@@ -51,6 +51,15 @@ def _is_halted(event: TradeRejected, checker: Checker) -> bool:
     return any(map(checker.halted, _listings(event, checker))) or checker.is_catching_up()
 
 
+def _is_in_flash_move(event: TradeRejected, checker: Checker) -> bool:
+    """Return whether the last price would trip `flash_move` if the bar closed now."""
+    limit_pct = checker.book.breakers.flash_move_pct
+    close = checker.last_close(event.key)
+    if event.limit != "flash_move" or not limit_pct or not close:
+        return False
+    return 100 * abs(checker.accounts.price[event.key] / close - 1) > limit_pct
+
+
 def _listings(event: Event, checker: Checker) -> list[str]:
     """Return an event's instrument. With routing, its symbol at the other venues is the same position."""
     symbol = event.key.partition("@")[0]
@@ -128,7 +137,7 @@ def _has_too_many_positions(_: TradeRejected, checker: Checker) -> bool:
 
 
 REASONS: dict[str, Callable[[TradeRejected, Checker], object]] = {
-    "breaker": _is_halted,
+    "breaker": lambda event, checker: _is_halted(event, checker) or _is_in_flash_move(event, checker),
     "paused": _is_halted,
     "kill switch": _is_halted,
     "not in the universe": _is_halted,

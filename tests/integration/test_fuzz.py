@@ -10,11 +10,13 @@ from msgspec.structs import replace
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import JOURNAL, TOPICS
+from quorum.schemas.topics import JOURNAL, PROGRESS, TOPICS
+from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.transports.kafka.reading import read_partition
 from quorum.streams.transports.kafka.records import LOST_HEADERS, headers_in
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
+from quorum.streams.workers.desk.progress import build_progress_report
 from quorum.streams.workers.paper.executor import PaperExecutor
 from tests.support.fuzz.wire import PACKINGS, Raw, RawProducer
 from tests.support.integration.executor import canonical, publish, running, wait_for_fills
@@ -52,6 +54,9 @@ def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbo
             headers = [(name.encode(), value) for name, value in frame_headers(SequencerCheckpoint({broken: seq}), 1)]
             entry = encode(replace(full(ClockTicked), book=broken, seq=seq))
             assert producer.send(kafka.name(JOURNAL), partition, [Raw(entry, None, headers)])  # type: ignore[arg-type]
+        report = build_progress_report("report", broken, 3, full(ClockTicked).observed_at)  # the desk has had record 2
+        sent = Raw(encode(report), key_of(report), [(name.encode(), value) for name, value in headers_of(report)])
+        assert producer.send(kafka.name(PROGRESS), partition, [sent])
     publish(kafka, history, Random(7))
     with running(PaperExecutor(kafka, partition, [history.book])) as ended:
         found = wait_for_fills(kafka, partition, len(history.answers) + 1)

@@ -429,12 +429,9 @@ class PaperExecutor(WorkerService):
                     break
 
     def _add_journal_records(self, offset: int, records: Sequence[Event]) -> None:
-        """Queue one book's records of the journal's frame at `offset`, or give the book up if any are missing."""
+        """Queue one book's records of the journal's frame at `offset`."""
         if book := self._book_awaiting(records[0], JOURNAL, offset):
-            try:
-                book.add_records(offset, records)
-            except KafkaError as gap:
-                self._give_up(book, gap)
+            book.add_records(offset, records)
 
     def _book_awaiting(self, event: Event, topic: str, offset: int) -> PaperBook | None:
         """Return the account that needs an event read at `offset`; None if it is retired, or its snapshot has that."""

@@ -120,9 +120,9 @@ def _network(machine: Machine, answer: Answer, latency_s: Callable[[], int]) -> 
 def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
     """Each gets the real method first. Two keep a skipped stretch from looking like an outage."""
 
-    def backlog(real: Any, entries: Any, event: object, book: str, *more: object, **named: object) -> None:
+    def backlog(real: Any, entries: Any, event: object, book: str, now: int) -> object:
         entries._backlog_until[book] = max(entries._backlog_until.get(book, 0), machine.skipped_to)
-        real(entries, event, book, *more, **named)
+        return real(entries, event, book, now)
 
     def silence(real: Any, host: Any) -> object:
         host._sink.last_received_at = max(host._sink.last_received_at, machine.skipped_to)
@@ -138,7 +138,7 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         return connection
 
     return {
-        "quorum.streams.workers.sequencer.numbering.JournalNumbering._append_backlog": backlog,
+        "quorum.streams.workers.sequencer.numbering.JournalNumbering._begins_backlog": backlog,
         "quorum.streams.workers.feeds.feed_runner.FeedRunner._why_silent": silence,
         "quorum.streams.transports.embedded.store.SqliteStore.append": append,
         "quorum.streams.transports.embedded.database.Database._connect": connect,

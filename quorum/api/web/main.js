@@ -5,7 +5,7 @@ import { h, patch } from "reports/lib/dom.js";
 import { fitTables } from "reports/lib/fit.js";
 import { adjust, current, startRouting } from "reports/lib/route.js";
 import { alarm, heading, shownRun } from "reports/parts/basics.js";
-import { ApiError, folderOf, isLive, results } from "./lib/api.js";
+import { ApiError, folderOf, isLive, results, problemOf } from "./lib/api.js";
 import { onChange } from "./lib/stream.js";
 import { bookPage } from "./pages/book.js";
 import { booksPage } from "./pages/books.js";
@@ -73,10 +73,10 @@ function unlistedRun(route) {
 
 async function contentOf(route) {
   try {
-    if (!PAGES.has(route.page)) throw new ApiError("There is no such page", 404);
+    if (!PAGES.has(route.page)) throw new ApiError(404, problemOf("There is no such page"));
     if (unlistedRun(route)) await checkServer();
     const gone = unlistedRun(route);
-    if (gone) throw new ApiError(`No run has the id ${gone.slice(0, 80)}. It may have been moved or deleted.`, 404);
+    if (gone) throw new ApiError(404, problemOf(`No run has the id ${gone.slice(0, 80)}. It may have been moved or deleted.`));
     const isOfOneRun = server.has_workspace && ["result", "book"].includes(route.page);
     shownRun.folder = isOfOneRun && folderOf(route.book)?.match(/^(runs|out)\/.*/s)?.[0];
     return await PAGES.get(route.page)(route);

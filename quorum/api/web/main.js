@@ -5,7 +5,7 @@ import { h, patch } from "reports/lib/dom.js";
 import { fitTables } from "reports/lib/fit.js";
 import { adjust, current, startRouting } from "reports/lib/route.js";
 import { alarm, heading, shownRun } from "reports/parts/basics.js";
-import { ApiError, folderOf, isLive, results, problemOf } from "./lib/api.js";
+import { ApiError, folderOf, isLive, problemOf, results } from "./lib/api.js";
 import { onChange } from "./lib/stream.js";
 import { bookPage } from "./pages/book.js";
 import { booksPage } from "./pages/books.js";

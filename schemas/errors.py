@@ -76,8 +76,8 @@ class QuorumError(Exception):
 
     def in_file(self, path: object) -> Self:
         """Begin the message with the file that the error is about, unless it does already, and return the error."""
-        if self.facts.get("path") != str(path):
-            message = str(self)
+        message = str(self)
+        if self.facts.get("path") != str(path) and not message.startswith(str(path)):
             self.reworded(f"{path}: {message}", path=str(path))
             self._without_path = message
         return self

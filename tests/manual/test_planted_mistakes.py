@@ -56,7 +56,7 @@ def test_a_right_page_passes(tmp_path: Path) -> None:
         (MARK + block("python", "def broken(:"), "syntax"),
         (MARK + block("sh", "quorum replay btc.yaml --start 2024-01-01"), "--start"),
         (MARK + block("sh", "export TOKEN=$(quorum ops tokn feed)"), "not a command"),
-        (MARK + block("sh", "docker compose exec web quorum control kill"), "lacks"),
+        (MARK + block("sh", "docker compose exec web quorum control pause"), "lacks"),
         (MARK + block("sh", "quorum replay btc.yaml --set"), "--set"),
     ],
 )

@@ -231,7 +231,7 @@ def test_a_lock_that_no_order_shows_is_named_as_the_obstacle() -> None:
         rig.trade(3, 1_000.5)
         follower.catch_up()
         timeline = follower.timelines[BOOK.name]
-        assert [each.stage for each in why_not(timeline, timeline.last_seq).instruments[BTC]] == ["position"]
+        assert [each.stage for each in why_not(timeline, timeline.last_seq).instruments[BTC]] == ["rule", "position"]
         assert not rig.events(OrderRequested)
 
 

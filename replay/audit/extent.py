@@ -145,7 +145,9 @@ class _Search:
         if not self._has_failed:
             try:
                 for record, outcome in self._running.decisions(records):
-                    if not isinstance(outcome, StoppedError):
+                    if isinstance(outcome, StoppedError):
+                        done_seq = record.seq - 1  # the quiet ticks before it have been applied
+                    else:
                         done_seq = record.seq
                         yield record, outcome
             except _FAILURES:

@@ -19,7 +19,7 @@ from quorum.streams.workers.alerts.events import kind_of
 from tests.support.architecture.tree import ROOT
 
 SENTENCES = {code: row.sentence for code, row in ALERTS.items()} | PROBLEMS
-RAISERS = {"Alert", "Problem", "desk.alert", "desk.refuse", "old_desk.refuse"}
+RAISERS = {"Alert", "Problem", "alert_fields", "desk.alert", "desk.refuse", "old_desk.refuse"}
 ENVELOPE = {"id": "a", "key": "book", "occurred_at": 10**18, "observed_at": 10**18}
 
 

@@ -18,7 +18,11 @@ BUGS = {
         "return 0",
     ),
     "missed-question-is-dropped": Bug(
-        "desk", 2, "agents.consensus.questions", "can_wait = now", "can_wait = 0 and now"
+        "desk",
+        2,
+        "agents.consensus.questions",
+        "schedule.awaiting_price = instrument_names",
+        "schedule.awaiting_price = [] if schedule.next_at < _caught_up_at(desk) else instrument_names",
     ),
     "rotation-stays-cut": Bug("desk", 30, "agents.risk.entries", "size.is_final = False", "size.is_final = True"),
     "strategy-ignores-a-split": Bug(

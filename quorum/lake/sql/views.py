@@ -134,6 +134,8 @@ def _value(field: inspect.Field, parent: str = "$") -> str:
     value = f"({json_value})" if _sql_type(kind) == "VARCHAR" else f"CAST({json_value} AS {_sql_type(kind)})"
     if isinstance(kind, inspect.VarTupleType) and isinstance(_bare(kind.item_type), inspect.StructType):
         value = f"from_json({json_value}, '{_shape(kind.item_type)}')"  # a cast would require every field
+    if field.default_factory is dict:
+        return f"coalesce({value}, MAP())"
     if field.required or field.default in (None, msgspec.NODEFAULT):
         return value
     return f"coalesce({value}, {sql_literal(field.default)})"

@@ -175,10 +175,14 @@ def main() -> int:
         data = Path(stack.enter_context(storage()))
         if arguments.brokers == 1:
             broker = stack.enter_context(Broker(data))
-            bootstrap, brokers, start = broker.bootstrap, [broker], broker.start
+            bootstrap = broker.bootstrap
+            brokers = [broker]
+            start = broker.start
         else:
             cluster = stack.enter_context(ThreeBrokers(data))
-            bootstrap, brokers, start = cluster.bootstrap, list(cluster.brokers.values()), cluster.heal
+            bootstrap = cluster.bootstrap
+            brokers = list(cluster.brokers.values())
+            start = cluster.heal
 
         run = stack.enter_context(closing(FourBooks(bootstrap, folder)))
         stack.enter_context(closing(run.witness))

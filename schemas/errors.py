@@ -68,7 +68,7 @@ class QuorumError(Exception):
         return self._without_path or str(self)
 
     def reworded(self, message: str, **facts: object) -> Self:
-        """Give the error another message and further facts, and return it. Its class and its code stay."""
+        """Replace the error's message, add facts, and return the error. Its class and code do not change."""
         self.args = (message,)
         self._without_path = ""
         self.facts |= facts

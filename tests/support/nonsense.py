@@ -9,7 +9,7 @@ NONSENSE = "Twas brillig"
 
 
 def garble_errors(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give nonsense for words to whatever is raised from now on in this process. Codes and other facts stay."""
+    """Replace the messages that this process raises from now on with nonsense. Codes and facts do not change."""
     create = QuorumError.__init__
     reword = QuorumError.reworded
 

@@ -20,6 +20,7 @@ ETH = "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)
 EXPORTED = Scenario(days=120, bar_min=240)
 TERMS = {"lot_size": CENT / 100, "tick_size": CENT, "shortable": True}
+COSTS = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
 SCHEMA = "../docs/book.schema.json"
 BOOKS = {
     "btc.yaml": book_yaml(
@@ -29,6 +30,7 @@ BOOKS = {
         "archive",
         file="examples/btc.yaml",
         schema=SCHEMA,
+        costs=COSTS,
         title="One instrument. Two of three voters must agree, and the rule times the entry.",
     ),
     "pair.yaml": book_yaml(
@@ -38,6 +40,7 @@ BOOKS = {
         "archive",
         file="examples/pair.yaml",
         schema=SCHEMA,
+        costs=COSTS,
         title="Two instruments. The rule trades, and the vote may veto an entry.",
     ),
 }

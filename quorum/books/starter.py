@@ -26,6 +26,7 @@ from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, s
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
 from quorum.schemas.book.strategy import DEFAULT_RULE
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 
@@ -49,7 +50,6 @@ VOTERS = {
 HOSTED_EXAMPLE = "  # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)"
 NO_LIMITS = "# No limit or breaker is on. `risk` and `breakers` set them, and real money requires them."
 HORIZON_MIN = 5 * DAY_MIN
-COSTS = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
 VOLUME_CAP = {"max_volume_pct": 10.0}
 
 Line = tuple[str, str]
@@ -88,12 +88,14 @@ def book_yaml(
     full: bool = False,
     has_portfolio: bool | None = None,
     schema: str = SCHEMA_FILE,
+    costs: Mapping[str, float] | None = None,
 ) -> str:
     """Return the YAML of a new book. Raises BookError if the arguments make no valid book; `rule` is not checked.
 
     With a `rule` and without a `mode`, the rule trades alone and without risk limits. A book with voters gets limits
     and breakers, and does not short spot instruments. `full` writes every setting, and not just the common ones. All
-    instruments are listed; `shortened` moves a long list to a file of its own.
+    instruments are listed; `shortened` moves a long list to a file of its own. Without `costs`, the book pays the
+    default fees.
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
@@ -105,7 +107,7 @@ def book_yaml(
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
         *(_limits(fitted, has_portfolio=has_portfolio) if votes else [(NO_LIMITS, "")]),
-        (f"venue: {_flow(COSTS | VOLUME_CAP if votes else COSTS)}", "simulated costs"),
+        _venue({**(costs or {}), **(VOLUME_CAP if votes else {})}),
     )
     with reading(Path(file)):  # it may have too many instruments
         written = defined(parse_yaml(text), fitted.definitions)
@@ -150,7 +152,7 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted, remarks
         ("  stop_atr: 3.0", "stop-loss, in average true ranges from the entry"),
         ("# budget: {per_day_usd: 5}", "write one, and up to that much is spent without asking"),
         *_limits(fitted, has_portfolio=False),
-        (f"venue: {_flow(COSTS)}", "simulated costs; state your broker's"),
+        _venue({}),
     )
     heading = f"yaml-language-server: $schema={SCHEMA_FILE}", f"Run it: quorum replay {file.name}", *remarks
     return "".join(f"# {line}\n" for line in heading) + text
@@ -289,6 +291,16 @@ def _limits(fitted: Fitted, *, has_portfolio: bool) -> Iterator[Line]:
     yield "breakers:", "the book has only these; none blocks an exit"
     yield f"  {{{', '.join(named[:4])},", ""
     yield f"   {', '.join(named[4:])}}}", ""
+
+
+def _venue(settings: Mapping[str, float]) -> Line:
+    """Return the section `venue`. The default fee is only a comment, so that results go on naming it as assumed."""
+    default_bps = VenueSettings().taker_bps
+    if not settings:
+        return f"# venue: {{taker_bps: {default_bps:g}}}", "the default fee, in basis points; state your broker's"
+    if "taker_bps" in settings:
+        return f"venue: {_flow(settings)}", "simulated costs"
+    return f"venue: {_flow(settings)}", f"simulated fills; add your broker's fee as `taker_bps`, or pay {default_bps:g}"
 
 
 def _every_setting(section: Schema, values: dict[str, Any], written: dict[str, Any]) -> Iterator[Line]:

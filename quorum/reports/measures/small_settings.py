@@ -9,7 +9,6 @@ from math import isclose
 
 import numpy as np
 
-from quorum.books.starter import COSTS
 from quorum.runs.caveat import Caveat
 from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_S
@@ -59,7 +58,7 @@ def of_costs(book: Book) -> Iterator[Caveat]:
 
 def _is_default(setting: str, bps: float) -> bool:
     name = setting.rpartition(".")[2]
-    return bps in (COSTS.get(name), getattr(VenueSettings(), name))
+    return bool(bps == getattr(VenueSettings(), name))
 
 
 def of_levels(book: Book, prices: Prices, widest_pct: Mapping[str, float | None]) -> Iterator[Caveat]:

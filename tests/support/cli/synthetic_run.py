@@ -10,6 +10,7 @@ from quorum.replay.synthetic import Scenario, write_archive
 from tests.support.cli.commands import quorum
 
 INSTRUMENT = "BTC/USD@synthetic"
+COSTS = {"maker_bps": 2.0, "taker_bps": 5.0}
 
 
 def synthetic_run(out: Path, scenario: Scenario) -> Path:
@@ -32,4 +33,4 @@ def _book_yaml(file: Path, bar_min: int) -> str:
         flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash
         crash_move_pct=6.0,  # more than a usual day's range
     )
-    return book_yaml("demo", fitted, "consensus", "archive", file=str(file))
+    return book_yaml("demo", fitted, "consensus", "archive", file=str(file), costs=COSTS)

@@ -140,7 +140,8 @@ class JournalNumbering:
         book_time = self.last_times.get(book, 0)  # 0 for a new book
         previous_until = self._backlog_until.get(book, 0)
         is_covered = max(book_time, event.observed_at) < previous_until
-        if is_covered or type(event) is BookChangeRequested:  # the settings that create a book must be its first record
+        creates_book = type(event) is BookChangeRequested and not book_time  # that must be its first record
+        if is_covered or creates_book:
             return False
         if type(event) in MARKET_EVENTS and now - event.observed_at > BEHIND_NS:
             return True

@@ -9,18 +9,27 @@ from itertools import count, pairwise
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, decode_trusted, encode
-from quorum.schemas.events.control import BacklogFound, ClockTicked, KillSwitchPulled, TradeRequested
+from quorum.schemas.events.control import (
+    BacklogFound,
+    BookChangeRequested,
+    ClockTicked,
+    KillSwitchPulled,
+    TradeRequested,
+)
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer import sequencer as module
 from quorum.streams.workers.sequencer.clock import SteadyClock
+from quorum.streams.workers.sequencer.numbering import JournalNumbering
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal
@@ -266,3 +275,12 @@ def test_an_outage_of_the_sequencer_is_a_backlog(world: World) -> None:
     world.now += 6 * NS_PER_S
     world.run(10)
     assert sum(isinstance(entry, BacklogFound) for _, entry in world.entries) == 1
+
+
+def test_settings_that_a_restart_sends_first_do_not_hide_the_outage() -> None:
+    numbering = JournalNumbering()
+    records: list[Event] = []
+    for now in START, START + HOUR_S * NS_PER_S:
+        request = replace(change_request(BOOK, "ann"), occurred_at=now, observed_at=now)
+        numbering.append(request, BOOK.name, now, records)
+    assert [type(record) for record in records] == [BookChangeRequested, BacklogFound, BookChangeRequested]

@@ -240,6 +240,7 @@ def differences(before: Book, after: Book) -> Iterator[tuple[str, object, object
 def _comparable(book: Book) -> object:
     """Return a book's settings as nested dicts, in which equal settings compare equal."""
     settings = msgspec.to_builtins(book, builtin_types=(Decimal,))  # decimals stay, so that 0.10 equals 0.1
+    del settings["origins"]
 
     # Instruments are compared by id. Their order counts only if the strategy can see it.
     settings["instruments"] = {instrument.pop("id"): instrument for instrument in settings["instruments"]}

@@ -14,17 +14,20 @@ from quorum.books.starter import SCHEMA_FILE
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.runs.replay_inputs import Replayed, local_places
 from quorum.runs.rundir import open_run
-from quorum.schemas.book.bar_defaults import following_bars, of_bar_length
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.bar_defaults import of_bar_length
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.code import Code, with_code_as
-from quorum.schemas.book.idle import without_idle, without_mark
+from quorum.schemas.book.idle import without_idle
 from quorum.schemas.book.logins import with_hidden_logins
-from quorum.schemas.book.parse import with_values, without_values
+from quorum.schemas.book.origins import ORIGINS, entries_of, fields_of, with_origins
+from quorum.schemas.book.parse import without_derived
 from quorum.schemas.book.settings import Section
 from quorum.schemas.book.voters import EVERY_MODEL
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
+
+_NOT_COPIED = ORIGINS, "operators", "accounts"
 
 
 def settings_like(original: Path, folder: Path) -> dict[str, Any]:
@@ -81,30 +84,47 @@ def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     book = without_idle(replace(book, operators={}, accounts={}, budget=replace(book.budget, agreed=written)))
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
-        for each in (_without_defaults(book), msgspec.to_builtins(book))
+        for each in (_chosen_in(book, book), msgspec.to_builtins(book))
     )
-    # What follows the bar length is left out, so that it follows a change too. Other values of these must be stated.
-    following = following_bars(book)
-    stated = {path: value for path, (value, default) in of_bar_length(book).items() if value != default}
-    short = without_mark(with_values(without_values(short, following), stated))
-    short = {name: value for name, value in short.items() if value != {}}
-    full = without_values(full, following)
+    short = without_derived(short, book)
+    short = {name: value for name, value in short.items() if value != {} or name == "rag"}  # `rag: {}` turns it on
+    short = _with_origins_of(book, short)
 
     # A file's defaults depend on its other settings, and known calendars are filled in.
     for data in ({name: value for name, value in short.items() if name != "calendars"}, short):
         with suppress(BookError):
             if not any(each.weights for each in book.models.values()) and parse_settings(data, folder / "book") == book:
                 return dict(data)
-    return dict(full)
+    return without_derived(full, book)
 
 
-def _without_defaults(value: object) -> object:
+def _chosen_in(book: Book, value: object, path: str = "") -> object:
+    """Return a part of a book with only the settings that are stated, or would not get their value by default."""
     if isinstance(value, Section):
-        fields = ((each, getattr(value, each.name)) for each in msgspec.structs.fields(value))
-        return {each.encode_name: _without_defaults(x) for each, x in fields if x not in (each.default, {})}
+        is_instrument = isinstance(value, Instrument)  # a book may have thousands
+        by_bar_length = {} if is_instrument else of_bar_length(book)
+        stated_paths = () if is_instrument else book.origins.stated or ()
+        chosen = {}
+        for name, field in fields_of(type(value)).items():
+            inner = getattr(value, field.name)
+            is_default = inner in (field.default, {}) and path + name not in by_bar_length
+            has_stated = any(f"{stated}.".startswith(f"{path}{name}.") for stated in stated_paths)
+            is_copied = path + name not in _NOT_COPIED
+            if is_copied and (has_stated or not is_default or isinstance(inner, Section)):
+                chosen[name] = _chosen_in(book, inner, f"{path}{name}.")
+        return chosen
     if isinstance(value, dict):
-        return {name: _without_defaults(each) for name, each in value.items()}
-    return list(map(_without_defaults, value)) if isinstance(value, tuple) else msgspec.to_builtins(value)
+        return {name: _chosen_in(book, inner, f"{path}{name}.") for name, inner in value.items()}
+    if isinstance(value, tuple):
+        return [_chosen_in(book, inner, f"{path}{index}.") for index, inner in enumerate(value)]
+    return msgspec.to_builtins(value)
+
+
+def _with_origins_of(book: Book, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return some of a book's settings, with the origins of those that are not the user's."""
+    written = {listed.partition("=")[0] for listed in entries_of(settings)}
+    assumed = [listed for listed in book.origins.assumed if listed.partition("=")[0] in written]
+    return with_origins(settings, assumed=assumed, from_data=book.origins.from_data)
 
 
 def _file_of(code: Code, folder: Path) -> str:

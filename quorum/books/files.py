@@ -19,6 +19,7 @@ from quorum.books.overrides import assignments, overridden
 from quorum.books.prompt_file import prompt_of
 from quorum.books.read_errors import reading
 from quorum.books.universe import with_archive, with_universe, without_places
+from quorum.books.unused import name_unused
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.files.strict_yaml import parse_yaml, read_text, read_yaml
 from quorum.runs.time_span import parse_time
@@ -26,6 +27,7 @@ from quorum.runtime.environment import JOB, is_job
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.logins import refuse_logins
+from quorum.schemas.book.origins import OF_INSTRUMENTS, with_origins
 from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.strategy import RULE_NAMES
 from quorum.schemas.book.voters import with_written_budget
@@ -71,6 +73,7 @@ def admit_book(settings: dict[str, Any], path: Path) -> Book:
     files: dict[Path, Code] = {}
     book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)))
     admit(files, [each.api_key_env for each in book.models.values()])
+    name_unused(book, path)
     return book
 
 
@@ -96,9 +99,23 @@ def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_c
     try:
         refuse_logins({"archive": data.get("archive")})  # before it is opened
         listed = with_definitions(with_universe(data, path.parent), path.parent)
-        return without_places(parse_book(with_calendars(listed)), data)
+        defined = with_calendars(listed)
+        return without_places(parse_book(with_origins(defined, from_data=_added_to(data, defined))), data)
     except BookError as error:
         raise explained(error, settings).in_file(path) from None
+
+
+def _added_to(written: dict[str, Any], defined: dict[str, Any]) -> list[str]:
+    """Return the paths of the settings that a book has got from its archive and from the known calendars."""
+    names = _settings_of_instruments(defined) - _settings_of_instruments(written)
+    added = [OF_INSTRUMENTS + name for name in sorted(map(str, names))]
+    return [*added, "calendars"] if defined.get("calendars") and not written.get("calendars") else added
+
+
+def _settings_of_instruments(settings: dict[str, Any]) -> set[object]:
+    instruments = settings.get("instruments")
+    listed = instruments if isinstance(instruments, list | tuple) else ()
+    return {name for instrument in listed if isinstance(instrument, dict) for name in instrument}
 
 
 def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:

@@ -83,6 +83,7 @@ def setting_paths() -> tuple[str, ...]:
     return tuple(
         f"{section}.{name}"
         for section, hint in get_type_hints(Book).items()
+        if section != "origins"
         for kind in (get_args(hint) if NoneType in get_args(hint) else (hint,))
         for name in getattr(kind, "__struct_encode_fields__", ())
     )

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from pathlib import Path
-from textwrap import dedent
+from textwrap import dedent, wrap
 from typing import Any
 
 import msgspec
@@ -22,9 +22,11 @@ from quorum.files.overwriting import check_overwrite, loss_of_file
 from quorum.files.strict_yaml import parse_yaml
 from quorum.files.written import is_edited, remember
 from quorum.schemas.book.bar_defaults import DAY_MIN, LONG_BAR_MIN
+from quorum.schemas.book.idle import without_mark
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
+from quorum.schemas.book.origins import ORIGINS, entries_of
 from quorum.schemas.book.parse import parse_book
-from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
+from quorum.schemas.book.required_limits import suggested_limits
 from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, FileAccess
@@ -74,6 +76,12 @@ ABOUT_SUCCESSOR = {
     "other_holdings": "what the account holds before the book starts",
 }
 FOLDED_CHARS = 90
+ABOUT_ORIGINS = "not your choice yet, as real money requires; change a value, or delete this section"
+ASSUMED = "cash=", "features.ema_", "risk.", "breakers."
+FROM_DATA = "currency=", "periods_per_year=", "features.bar_s="
+"""How the entries of a new book's values begin, by their origin."""
+ORIGINS_CHARS = 120
+_HANGING: dict[str, Any] = {"initial_indent": "  ", "subsequent_indent": "    ", "break_on_hyphens": False}
 
 
 def book_yaml(
@@ -110,13 +118,13 @@ def book_yaml(
         _venue({**(costs or {}), **(VOLUME_CAP if votes else {})}),
     )
     with reading(Path(file)):  # it may have too many instruments
+        text += _text(*_origins(parse_yaml(text), has_rule=bool(rule)))
         written = defined(parse_yaml(text), fitted.definitions)
     book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": DEFAULT_RULE}})
     if full:
         values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
+        written[ORIGINS] = values[ORIGINS]
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
-        for path in unstated_limits(written, book):  # a null that nobody chose must not satisfy real money
-            text = re.sub(rf"(?m)^  ({path.partition('.')[2]}: null)", r"  # \1", text)
         text = re.sub(r"(?m)^  (per_day_usd: 10|agreed: \[\]) ", r"  # \1 ", text)  # nor may a default be consent
     about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
     more = "" if full or title else "   (`quorum new --full` writes every other setting)"
@@ -154,6 +162,7 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted, remarks
         *_limits(fitted, has_portfolio=False),
         _venue({}),
     )
+    text += _text(*_origins(parse_yaml(text), has_rule=True))
     heading = f"yaml-language-server: $schema={SCHEMA_FILE}", f"Run it: quorum replay {file.name}", *remarks
     return "".join(f"# {line}\n" for line in heading) + text
 
@@ -161,13 +170,29 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted, remarks
 def successor_yaml(settings: Mapping[str, Any], remarks: Sequence[str]) -> str:
     """Return the YAML of a book that continues a folder of `quorum ask`. `remarks` become comments at the top."""
     lines: list[Line] = []
-    for name, value in settings.items():
+    for name, value in without_mark(settings).items():
         if name in ("instruments", "models"):
             lines += _section(name, value)
+        elif name == ORIGINS:
+            lines += _listed_origins(value)
         else:
             lines += _unfolded(name, value)
     heading = f"yaml-language-server: $schema={SCHEMA_FILE}", *remarks
     return "".join(f"# {line}\n" for line in heading) + _text(*lines)
+
+
+def _origins(written: Mapping[str, Any], *, has_rule: bool) -> Iterator[Line]:
+    """Yield the section `origins` of a new book. `has_rule` says whether its user has chosen the rule."""
+    assumed = ASSUMED if has_rule else (*ASSUMED, "strategy.rule")
+    entries = list(entries_of(written))
+    lists = {"assumed": assumed, "from_data": FROM_DATA}
+    yield from _listed_origins({name: [e for e in entries if e.startswith(paths)] for name, paths in lists.items()})
+
+
+def _listed_origins(origins: Mapping[str, Any]) -> Iterator[Line]:
+    yield f"{ORIGINS}:", ABOUT_ORIGINS
+    for name, entries in origins.items():
+        yield from ((line, "") for line in wrap(f"{name}: {_flow(entries)}", ORIGINS_CHARS, **_HANGING))
 
 
 def _unfolded(name: str, value: object) -> Iterator[Line]:
@@ -204,7 +229,7 @@ def _section(name: str, value: Any) -> Iterator[Line]:  # noqa: ANN401 - any val
 
 def shortened(path: Path, text: str) -> dict[Path, str]:
     """Return a new book's files by path. A long list of instruments is moved into a file of its own."""
-    if text.count("\n") <= MAX_LINES:
+    if text.partition(f"\n{ORIGINS}:")[0].count("\n") < MAX_LINES:
         return {path: text}
     listed = path.with_suffix(".instruments.yaml")
     before, instruments, after = re.split(r"(?m)^instruments:.*\n((?:  - .*\n)+)", text)

@@ -14,6 +14,7 @@ from quorum.cli.log_search import is_kafka_chosen, is_searching, log_of
 from quorum.cli.printing import tell, warn
 from quorum.display.output import data_output
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.origins import ORIGINS
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.book.real_money import Unstated, closes, refusal_for, unstated_settings
 from quorum.schemas.errors import BookError, LogError
@@ -31,35 +32,41 @@ def stated_book(settings: dict[str, Any], file: Book, path: Path, *, is_simulate
 
     Raises BookError if it has real money and leaves out what that must state, unless it `is_simulated`.
     """
-    may_differ = file.accounts and (unstated_settings(settings, file) or with_venue_calendars(file, None) != file)
+    may_differ = file.accounts and (unstated_settings(file) or with_venue_calendars(file, None) != file)
     running = continued_book(file.name, is_simulated=is_simulated) if may_differ else None
     book = with_venue_calendars(file, running)
-    unstated = unstated_settings(settings, book)
+    unstated = unstated_settings(book)
     if not unstated:
         return book
 
     names = ", ".join(setting.name for setting in unstated)
     if is_simulated or not book.has_real_money:
-        tell(f"{path} does not state {names}. No limit is on by default, and real money would require these.")
-    elif refused := unstated_settings(settings, book, running):
-        raise _refusal(settings, refused, path)
+        if unset := ", ".join(setting.name for setting in unstated if not _is_printed(book, setting.name)):
+            tell(f"{path} does not state {unset}. No limit is on by default, and real money would require these.")
+    elif refused := unstated_settings(book, running):
+        raise _refusal(settings, book, refused, path)
     else:
-        defaults = ". ".join(setting.default for setting in unstated)
-        warn(f"{book.name} continues with real money, but {path} must state {names}. {defaults}.")
+        defaults = "".join(f" {setting.default}." for setting in unstated if setting.default)
+        warn(f"{book.name} continues with real money, but {path} must state {names}.{defaults}")
     return book
+
+
+def _is_printed(book: Book, path: str) -> bool:
+    """Return whether Quorum has given a setting another value than its default, as it does in a new book."""
+    return any(listed.startswith(f"{path}=") for listed in book.origins.assumed)
 
 
 def require_stated(book: Book) -> None:
     """Raise BookError if the sequencer would not let a new book begin with the settings of a running one."""
-    if book.has_real_money and (unstated := unstated_settings(msgspec.to_builtins(book), book)):
+    if book.has_real_money and (unstated := unstated_settings(book)):
         raise BookError(_explained(unstated))
 
 
-def book_findings(settings: dict[str, Any], file: Book) -> Iterator[tuple[str, Verdict, str]]:
+def book_findings(file: Book) -> Iterator[tuple[str, Verdict, str]]:
     """Yield what `quorum venue check` says about the book itself: what it trades, and what it must still state."""
     book = with_venue_calendars(file, None)
     yield "book", "ok", strategy_summary(book)
-    if unstated := unstated_settings(settings, book):
+    if unstated := unstated_settings(book):
         yield "book", "failed" if book.has_real_money else "warning", _explained(unstated)
 
 
@@ -103,12 +110,19 @@ def _explained(unstated: list[Unstated]) -> str:
     return ". ".join([refusal_for(unstated), *(setting.default for setting in unstated if setting.default)])
 
 
-def _refusal(settings: dict[str, Any], unstated: list[Unstated], path: Path) -> BookError:
+def _refusal(settings: dict[str, Any], book: Book, unstated: list[Unstated], path: Path) -> BookError:
     """Print the sections that lack a setting, with suggested values, and return the error that refers to them."""
     sentences = [f"{path}: {_explained(unstated)}"]
-    if suggested := {setting.name: setting.suggestion for setting in unstated if setting.suggestion is not None}:
+    suggested = {setting.name: setting.suggestion for setting in unstated if setting.suggestion is not None}
+    if ORIGINS in settings:
+        sentences.append(f"A value that Quorum has printed is not your choice while `{ORIGINS}` says so")
+        if "cash" in (setting.name for setting in unstated):
+            suggested = {"cash": f"{book.cash:f}"} | suggested
+    if suggested:
         completed = with_values(settings, suggested)
         sections = {name: completed[name] for name in (each.partition(".")[0] for each in suggested)}
+        if ORIGINS in settings:
+            sections[ORIGINS] = completed.get(ORIGINS, {})
         print(yaml.safe_dump(msgspec.to_builtins(sections), sort_keys=False), file=data_output(), flush=True)
         sentences.append(
             "Paste the block above in place of any sections of the same names, and choose your own values; `null` turns"

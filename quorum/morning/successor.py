@@ -3,6 +3,7 @@
 import os
 from collections.abc import Callable, Mapping, Sequence
 from decimal import ROUND_UP, Decimal
+from itertools import starmap
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,6 +21,7 @@ from quorum.morning.inputs import ArchiveInputs
 from quorum.morning.plans import EarlierMornings, plans_of
 from quorum.morning.session import STATE, ask_session
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.origins import as_stated, entry, with_origins
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.book.real_money import unstated_settings
 from quorum.schemas.book.required_limits import rare_move_pct, suggested_limits
@@ -90,6 +92,8 @@ def successor_of(path: Path, file: Path, name: str, choice: Choice, now: int, do
     if choice.venue:
         settings, ids = _at_venue(settings, choice.venue, download, remarks)
     settings = _with_holdings(settings, file, desk, account, ids, remarks)
+    if asked.holdings.cash is not None:
+        settings = as_stated(settings, ["cash"])
     if choice.venue:
         in_account = {ids[name]: positions[name].quantity for name in plans if name in ids}
         settings = _with_account(settings, file, choice.venue, in_account)
@@ -223,8 +227,10 @@ def _with_account(settings: Settings, file: Path, venue: str, held: Mapping[str,
     confirmation = {"risk.confirm_real_entries": True, "risk.confirm_within_s": CONFIRM_WITHIN_S}
     settings = with_values(settings, confirmation) | {"accounts": {venue: account}}
 
-    unstated = unstated_settings(settings, build_book(settings, file))
-    return with_values(settings, {each.name: each.suggestion for each in unstated if each.suggestion is not None})
+    # Real money needs a person's choice, so these count only once the user has changed or adopted them.
+    unstated = unstated_settings(build_book(settings, file))
+    suggested = {each.name: each.suggestion for each in unstated if each.suggestion is not None}
+    return with_origins(with_values(settings, suggested), assumed=starmap(entry, suggested.items()))
 
 
 def _account_limits(book: Book) -> Settings:

@@ -17,12 +17,11 @@ from quorum.books.hints import explained, setting_meant, with_unit
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
 from quorum.runs.caveat import CONFIRMABLE
-from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import Scalar, parse_book, restated, with_values, without_values
+from quorum.schemas.book.parse import Scalar, parse_book, restated, with_values
 from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
@@ -243,7 +242,7 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     code.
     """
     check_allowed(book, change.settings)
-    data = without_values(restated(msgspec.to_builtins(book)), following_bars(book))
+    data = restated(msgspec.to_builtins(book))
     data["instruments"] = list(data["instruments"])
     rule: str | Code = rule_file or book.strategy.rule
     if change.rule is not None:

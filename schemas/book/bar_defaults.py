@@ -1,9 +1,12 @@
 """The defaults that follow the length of a book's bars."""
 
 import math
+from typing import TYPE_CHECKING
 
-from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
 
 HOUR_MIN = 60
 DAY_MIN = 1440
@@ -57,8 +60,6 @@ def of_bar_length(book: Book) -> dict[str, tuple[object, object]]:
 
 
 def following_bars(book: Book) -> list[str]:
-    """Return the paths of the settings that have the default for a book's bar length.
-
-    A stored book has every value, so this is how to tell which of them follow when the bar length changes.
-    """
-    return [path for path, (value, default) in of_bar_length(book).items() if value == default]
+    """Return the paths of the settings that follow when a book's bar length changes, because nobody has stated them."""
+    defaults = of_bar_length(book).items()
+    return [path for path, (value, default) in defaults if value == default and not book.is_stated(path)]

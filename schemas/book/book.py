@@ -4,15 +4,16 @@ Every number that influences a decision is set here, so two runs on the same dat
 type of a setting defines its bounds (`schemas.book.settings`).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
 
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
+from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.execution import ExecutionSettings
@@ -22,6 +23,7 @@ from quorum.schemas.book.holdings import Holdings
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
+from quorum.schemas.book.origins import ORIGINS, Origin, Origins, traced
 from quorum.schemas.book.replay import ReplaySettings
 from quorum.schemas.book.risk import ENTRY_S, RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
@@ -41,7 +43,7 @@ from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
-from quorum.schemas.migrations.books import as_it_ran
+from quorum.schemas.migrations.books import as_it_ran, with_stored_origins
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
 Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar", "earnings", "sector"]
@@ -116,6 +118,15 @@ class Book(Section, frozen=True, kw_only=True):
     continues: str = ""
     """A folder of `quorum ask`, relative to the book's file. At its first live start, the book's league begins with the
     record of that folder, and of the books that have continued it before. A backtest ignores it."""
+    origins: Origins = Origins()
+
+    def origin_of(self, path: str) -> Origin:
+        """Return where the value of a setting such as `risk.order_pct` came from: `user`, `data` or `default`."""
+        return self.origins.of(path)
+
+    def is_stated(self, path: str) -> bool:
+        """Return whether the user has chosen the value of a setting, even if that is its default."""
+        return self.origin_of(path) == "user"
 
     @property
     def has_real_money(self) -> bool:
@@ -324,7 +335,18 @@ class Book(Section, frozen=True, kw_only=True):
 
 def decode_book(data: bytes, migrate: Callable[[bytes], bytes] = as_it_ran) -> Book:
     """Decode the JSON of a stored book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
-    return bounded(msgspec.json.decode(migrate(data), type=Book))
+    lifted = migrate(data)
+    book = bounded(msgspec.json.decode(lifted, type=Book))
+    if book.origins.stated is not None:
+        return book
+    return with_traced_origins(book, with_stored_origins(msgspec.json.decode(lifted)))
+
+
+def with_traced_origins(book: Book, written: Mapping[str, Any], filled: Mapping[str, Any] | None = None) -> Book:
+    """Return a book with the origins of its values. `filled` is `written` with what Quorum has derived from it."""
+    given = msgspec.convert(written.get(ORIGINS, {}), Origins)
+    origins = traced(book, given, written, filled or written, defaults_for(book.features.bar_s))
+    return msgspec.structs.replace(book, origins=origins)
 
 
 def book_of(settings: str, migrate: Callable[[bytes], bytes] = as_it_ran) -> Book:

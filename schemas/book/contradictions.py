@@ -30,6 +30,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"text.{field}", "is longer than text.window_min, after which no question shows the text; shorten it"
     if book.venue.maker_bps + book.venue.taker_bps < 0:
         yield "venue.maker_bps", "the maker rebate is larger than the taker fee; lower the rebate, or raise taker_bps"
+    yield from unknown_voters(book)
     yield from _unknown_market(book)
     yield from _replay_contradictions(book)
     yield from _document_contradictions(book)
@@ -128,8 +129,6 @@ def _document_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if book.rag and book.rag.min_similar_trades > min(book.rag.max_similar_trades, book.rag.max_trades):
         yield "rag.min_similar_trades", "is above max_similar_trades or max_trades, so no entry would be judged"
-    if book.questions_depend_on_trades and not book.asked:
-        yield "rag.show_to_models", "the book asks no models; name some in analysts.models, or turn this off"
 
 
 def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -335,12 +334,19 @@ def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[s
         yield "roll_to", f"{instrument.roll_to} is not a later future of this book; add it to `instruments`"
 
 
+def unknown_voters(book: Book) -> Iterator[tuple[str, str]]:
+    """Yield each setting that asks a model which the book does not define, and what is wrong."""
+    known = ", ".join(sorted(book.models)) or "none"
+    named = [("analysts.models", name) for name in book.analysts.models]
+    named += [("analysts.screen", book.analysts.screen)] if book.analysts.screen else []
+    named += [(f"rollout.candidates[{i}].model", each.model) for i, each in enumerate(book.rollout.candidates)]
+    for field, name in named:
+        if name not in book.models:
+            yield field, f"model {name!r} is not in `models`, which contains {known}"
+
+
 def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     asked = book.analysts.models
-    known = ", ".join(sorted(book.models)) or "none"
-    for name in asked:
-        if name not in book.models:
-            yield "analysts.models", f"model {name!r} is not in `models`, which contains {known}"
     if book.analysts.when == "entry" and (book.strategy.rule == "none" or book.has_portfolio):
         yield "analysts.when", "`entry` needs a rule that is long, short or flat; set strategy.rule, or remove this"
     if len(set(asked)) < len(asked):
@@ -355,7 +361,7 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         )
     if book.consensus.fallback and book.consensus.fallback not in asked:
         yield "consensus.fallback", f"model {book.consensus.fallback!r} is not in `analysts.models`"
-    if book.consensus.second_round and set(asked) <= set(book.models) and not book.second_round_voters(asked):
+    if book.consensus.second_round and not book.second_round_voters(asked):
         yield (
             "consensus.second_round",
             (
@@ -378,9 +384,6 @@ def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     screen = book.analysts.screen
     if not screen:
         return
-    if screen not in book.models:
-        known = ", ".join(sorted(book.models)) or "none"
-        yield "analysts.screen", f"model {screen!r} is not in `models`, which contains {known}"
     if not set(settings.models) - {screen}:
         yield "analysts.screen", "no other model votes; name one in `analysts.models`"
     if screen in settings.models and book.consensus.agree == 1:
@@ -398,9 +401,7 @@ def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         field = f"rollout.candidates[{i}]"
         name = each.model
         replaced = each.replaces
-        if name not in book.models:
-            yield f"{field}.model", f"model {name!r} is not in `models`"
-        elif name in taken:
+        if name in taken:
             yield f"{field}.model", f"{name!r} is asked already; list it once, as a voter or as a candidate"
         elif book.models[name].costs_money and name not in book.budget.models:
             yield f"budget.models.{name}", "is required, or the candidate could spend what the voters need"

@@ -17,8 +17,8 @@ class Fees(Section, frozen=True, kw_only=True):
     """The costs of trading and holding positions, at one venue or in one instrument."""
 
     maker_bps: MakerFee = 10.0
-    """Fee of a resting limit order, in basis points of its notional. A negative fee is a rebate. The default becomes 0
-    if you set `fee_per_share` or `fee_per_contract`."""
+    """Fee of a resting limit order, in basis points of its notional. A negative fee is a rebate. The default is
+    `taker_bps`."""
     taker_bps: Costs = 10.0
     """Fee of an order that takes liquidity, in basis points of its notional. The default becomes 0 if you set
     `fee_per_share` or `fee_per_contract`."""

@@ -7,17 +7,20 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.bar_defaults import defaults_for
-from quorum.schemas.book.book import Book
-from quorum.schemas.book.contradictions import contradictions
+from quorum.schemas.book.bar_defaults import defaults_for, following_bars
+from quorum.schemas.book.book import Book, with_traced_origins
+from quorum.schemas.book.contradictions import contradictions, unknown_voters
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.idle import (
+    Overrides,
     after_change,
-    allowed_to_idle,
     as_stored,
     idle_settings,
-    refuse_idle,
+    marked,
+    overrides_of,
+    refuse_lost_safeguards,
+    unused_settings,
     without_idle,
     without_mark,
 )
@@ -26,7 +29,10 @@ from quorum.schemas.book.instrument_names import steps_to, with_entries
 from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import OutOfBoundsError, Section, bounded, copied
+from quorum.schemas.book.strategy import DEFAULT_RULE
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, IdleSettingError
+from quorum.schemas.migrations.books import with_stored_origins
 from quorum.schemas.mismatch import Mismatch
 
 Scalar = int | float | str | bool
@@ -36,26 +42,53 @@ Scalar = int | float | str | bool
 def parse_book(data: object) -> Book:
     """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.
 
-    No setting of the result is idle. One that a change has switched off gets its default, and any other is refused.
+    No setting of the result is idle. Those that were are listed in its `origins.unused`.
     """
-    book = book_as_stated(data)
+    written = book_as_stated(data)
+    book = _without_vote(written)
+    overrides = overrides_of(data)
     idle = list(idle_settings(book))
-    refuse_idle(each for each in idle if each.pattern not in allowed_to_idle(data))
-    return without_idle(book) if idle else book
+    refuse_lost_safeguards(book, idle, overrides)
+    acting = without_idle(book) if idle else book
+    _refuse_contradictions(contradictions(acting))
+
+    unused = unused_settings(book, idle, overrides)
+    if book is not written and written.is_stated("strategy.mode"):
+        unused["strategy.mode"] = "without voters, so the rule trades alone"
+    if not (idle or unused):
+        return book
+    stated = tuple(path for path in book.origins.stated or () if path not in unused)
+    return replace(acting, origins=replace(book.origins, stated=stated, unused=unused))
+
+
+def _without_vote(book: Book) -> Book:
+    """Return a book whose rule trades alone, if the user has turned its voters off."""
+    is_turned_off = not book.analysts.models and book.is_stated("analysts.models")
+    if not is_turned_off or book.strategy.mode == "advisory":
+        return book
+    return replace(book, strategy=replace(book.strategy, mode="advisory"))
 
 
 def book_as_stated(data: object) -> Book:
-    """Build a book like `parse_book`, but keep its idle settings."""
+    """Build a book with its idle settings. Those may still contradict others, since they will be left out."""
     refuse_logins(data)
+    written = without_mark(data)
     try:
-        data = _completed(_with_defaults(_with_sizing(without_mark(data), allowed_to_idle(data))))
-        book = msgspec.convert(data, Book)
+        filled: Any = _completed(_with_defaults(_with_sizing(written, overrides_of(data))))
+        book = msgspec.convert(filled, Book)
         if (basket_s := max(map(book.basket_s, book.accounts), default=0)) > book.risk.max_order_delay_s:
-            book = msgspec.convert(_with_default(data, "risk.max_order_delay_s", basket_s), Book)
+            filled = _with_default(filled, "risk.max_order_delay_s", basket_s)
+            book = msgspec.convert(filled, Book)
+        bounded(book)
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
-    _check_values(book)
-    return book
+    _refuse_contradictions(unknown_voters(book))  # what settings need is looked up by these names
+    return with_traced_origins(book, written, filled)
+
+
+def _refuse_contradictions(found: Iterable[tuple[str, str]]) -> None:
+    for field, wrong in found:
+        raise BookError.at(field, wrong, code="contradiction")
 
 
 def _invalid(error: msgspec.ValidationError) -> BookError:
@@ -70,51 +103,70 @@ def _invalid(error: msgspec.ValidationError) -> BookError:
 def restated(stored: dict[str, Any]) -> dict[str, Any]:
     """Return a stored book's settings, which have every value, as the start of another book.
 
-    The default sizing method and the inherited costs in `fees` are left out, so that they follow a change. The
-    logins in URLs that an earlier release has accepted are hidden.
+    The values that Quorum has derived from others are left out, so that they follow a change. The logins in URLs that
+    an earlier release has accepted are hidden.
     """
-    stored = dict(with_hidden_logins(stored))
+    stored = with_stored_origins(dict(with_hidden_logins(stored)))
     try:
-        book = msgspec.convert(stored, Book)
+        book = with_traced_origins(msgspec.convert(stored, Book), stored)
     except msgspec.ValidationError:  # `parse_book` reports it
         return stored
-    sizing = ("sizing", *SIZING_NUMBERS)
-    if all(getattr(book.risk, name) == getattr(RiskSettings(), name) for name in sizing):
-        stored = without_values(stored, [f"risk.{name}" for name in sizing])
-    if book.venue.fees:
-        stored = stored | {"venue": _without_inherited(stored["venue"])}
-    return as_stored(stored, book)
+    return as_stored(without_derived(stored, book), book)
 
 
-def _without_inherited(venue: dict[str, Any]) -> dict[str, Any]:
-    """Undo `_with_fees`."""
-    fees = {}
-    for name, costs in venue["fees"].items():
-        parent = venue["fees"].get(venue_of(name), venue) if "@" in name else venue
-        stated = ("maker_bps", "taker_bps") if _is_per_unit(costs) else ()
-        fees[name] = {cost: value for cost, value in costs.items() if cost in stated or value != parent.get(cost)}
-    return venue | {"fees": fees}
+def without_derived(settings: dict[str, Any], book: Book) -> dict[str, Any]:
+    """Return a book's settings without the unstated values that follow from its bar length, sizing numbers and fees."""
+    derived = following_bars(book)
+
+    # A sizing number that is written down selects its method, even at its default.
+    sizing = [f"risk.{name}" for name in ("sizing", *SIZING_NUMBERS)]
+    is_usual = book.risk.sizing == RiskSettings().sizing
+    if is_usual and not any(map(book.is_stated, sizing)):
+        derived += sizing
+    return _without_derived_costs(without_values(settings, derived), book)
+
+
+def _without_derived_costs(settings: dict[str, Any], book: Book) -> dict[str, Any]:
+    """Undo `_with_fees`, unless the defaults with which the book was stored are no longer the same."""
+    venue = dict(settings.get("venue", {}))
+    if not book.is_stated("venue.maker_bps"):
+        venue.pop("maker_bps", None)
+    if fees := venue.get("fees"):
+        venue["fees"] = {
+            name: {cost: value for cost, value in costs.items() if book.is_stated(f"venue.fees.{name}.{cost}")}
+            for name, costs in fees.items()
+        }
+    is_same = msgspec.convert(_with_fees(venue), VenueSettings) == book.venue
+    return settings | {"venue": venue} if is_same and venue else settings
 
 
 def as_read_now(stored: Book) -> Book:
-    """Return what the file of a stored book gives today, if an earlier release has ignored some of its settings."""
+    """Return what the file of a stored book gives today, if an earlier release has read it otherwise."""
     numbers = {idle.steps[-1] for idle in idle_settings(stored)}
     methods = sorted({method for number, method in SIZING_NUMBERS.items() if number in numbers})
     if stored.risk.sizing == "fixed_fraction" and len(methods) == 1:
         stored = replace(stored, risk=replace(stored.risk, sizing=methods[0]))
+
+    if not any(path.endswith(".maker_bps") for path in stored.origins.stated or ()):
+        fees = {name: replace(costs, maker_bps=costs.taker_bps) for name, costs in stored.venue.fees.items()}
+        stored = replace(stored, venue=replace(stored.venue, maker_bps=stored.venue.taker_bps, fees=fees))
     return without_idle(stored)
 
 
-def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
+def _with_sizing(data: object, overrides: Overrides) -> object:
     """Return a book's file with the sizing method whose numbers it states, if it names none. Raises BookError."""
     risk = data.get("risk") if isinstance(data, dict) else None
     if not isinstance(risk, dict) or "sizing" in risk:
         return data
     stated = [name for name in SIZING_NUMBERS if name in risk]
-    methods = sorted({SIZING_NUMBERS[name] for name in stated})
+
+    # A number that overrides the file selects the method.
+    chosen = [name for name in stated if f"risk.{name}" in overrides.changed] or stated
+    methods = sorted({SIZING_NUMBERS[name] for name in chosen})
     if len(methods) == 1:
         return _with_default(data, "risk.sizing", methods[0])
-    if stated and allowed_to_idle.isdisjoint(f"risk.{name}" for name in stated):
+    is_excused = "risk.sizing" in overrides.varied or any(f"risk.{name}" in overrides.accepted for name in stated)
+    if stated and not is_excused:
         raise IdleSettingError.at(
             "risk.sizing", f"{' and '.join(stated)} belong to different methods; keep those of one"
         )
@@ -179,12 +231,18 @@ def _with_fees(venue: dict[str, Any]) -> dict[str, Any]:
         return venue
     general = {name: value for name, value in venue.items() if name in Fees.__struct_fields__}
     whole = {name: general | _alone(fees.get(venue_of(str(name)), {}) | own) for name, own in fees.items()}
-    return _alone(venue) | {"fees": {name: _alone(each) for name, each in whole.items()}}
+    return _for_both_sides(venue) | {"fees": {name: _for_both_sides(each) for name, each in whole.items()}}
+
+
+def _for_both_sides(fees: dict[str, Any]) -> dict[str, Any]:
+    """Return costs in which the taker's fee also holds for resting orders, unless those have their own."""
+    fees = _alone(fees)
+    return {"maker_bps": fees["taker_bps"]} | fees if "taker_bps" in fees else fees
 
 
 def _alone(fees: dict[str, Any]) -> dict[str, Any]:
     """Return costs in which a fee per share or contract replaces the basis points that they do not state."""
-    return {"maker_bps": 0.0, "taker_bps": 0.0} | fees if _is_per_unit(fees) else fees
+    return {"taker_bps": 0.0} | fees if _is_per_unit(fees) else fees
 
 
 def _is_per_unit(fees: dict[str, Any]) -> bool:
@@ -201,24 +259,19 @@ def _with_kind(instrument: object) -> object:
 
 
 def check_book(book: Book, running: Book | None = None) -> None:
-    """Raise BookError if new settings are out of bounds, contradict each other, or would have no effect.
+    """Raise BookError if new settings are out of bounds, contradict each other, or lose a safeguard.
 
-    A setting may stay idle if it is so in the `running` book, which an earlier release may have started.
+    A safeguard may stay idle if it is so in the `running` book, which an earlier release may have started.
     """
     if not has_logins(running):
         refuse_logins(book)
-    _check_values(book)
-    inherited = list(idle_settings(running)) if running else []
-    refuse_idle(each for each in idle_settings(book) if each not in inherited)
-
-
-def _check_values(book: Book) -> None:
     try:
         bounded(book)
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
-    for field, wrong in contradictions(book):
-        raise BookError.at(field, wrong, code="contradiction")
+    _refuse_contradictions(contradictions(book))
+    inherited = list(idle_settings(running)) if running else []
+    refuse_lost_safeguards(book, (setting for setting in idle_settings(book) if setting not in inherited))
 
 
 def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str, Any]:
@@ -231,7 +284,7 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
     A path may name an instrument, as in `instruments.ACME.lot_size`. `with_entries` says what a new list of them does.
     """
     refuse_logins(dict(setting))
-    changed: dict[str, Any] = copied(data)
+    changed: dict[str, Any] = _for_rule(copied(data), setting.get("strategy.rule"))
     paths = []
     for place, value in setting.items():
         if place == "instruments":
@@ -250,6 +303,20 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
         except AttributeError, IndexError, TypeError, ValueError:
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
     return after_change(changed, paths)
+
+
+def _for_rule(data: dict[str, Any], rule: object) -> dict[str, Any]:
+    """Return a book's parsed YAML without its rule's parameters, if a rule of the library is about to replace that.
+
+    A file may be the next version of the rule, and gets them.
+    """
+    strategy = data.get("strategy")
+    is_of_library = isinstance(rule, str) and not rule.endswith(".py")
+    if not (is_of_library and isinstance(strategy, dict) and strategy.get("with")):
+        return data
+    if strategy.get("rule", DEFAULT_RULE) == rule:
+        return data
+    return marked(without_values(data, ["strategy.with"]), dropped=["strategy.with"])
 
 
 def _steps(data: dict[str, Any], path: str) -> list[str]:

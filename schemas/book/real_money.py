@@ -1,7 +1,8 @@
 """What a book must state before it trades real money. The commands and the sequencer both check this one list."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import NamedTuple
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
@@ -24,17 +25,17 @@ class Unstated(NamedTuple):
     """What the default does, and what to write instead."""
 
 
-def unstated_settings(written: Mapping[str, Any], book: Book, running: Book | None = None) -> list[Unstated]:
-    """Return what a book would have to state for real money. `written` is its parsed file, without defaults.
+def unstated_settings(book: Book, running: Book | None = None) -> list[Unstated]:
+    """Return what a book would have to state for real money. A value that Quorum has printed does not count.
 
-    `running` is the live book of that name. It may keep the rule, the cash and the calendars with which it already
-    trades real money: earlier releases did not ask for them, and a refusal would leave its positions unmanaged.
+    `running` is the live book of that name. It may keep the values with which it already trades real money: earlier
+    releases did not ask for all of them, and a refusal would leave its positions unmanaged.
     """
     before = running if running and running.has_real_money else None
-    limits = (Unstated(path, value) for path, value in unstated_limits(written, book).items())
+    limits = (Unstated(path, value) for path, value in unstated_limits(book).items() if not _keeps(book, before, path))
     if not book.accounts:  # on paper, only a missing limit is worth a warning
         return list(limits)
-    return [*_rule(written, book, before), *_cash(written, book, before), *_calendars(book, before), *limits]
+    return [*_rule(book, before), *_cash(book, before), *_calendars(book, before), *limits]
 
 
 def refusal_for(unstated: list[Unstated]) -> str:
@@ -63,9 +64,14 @@ def always_open(book: Book | None) -> list[str]:
     return [instrument.id for instrument in book.instruments if not instrument.calendar] if book else []
 
 
-def _rule(written: Mapping[str, Any], book: Book, before: Book | None) -> Iterator[Unstated]:
+def _keeps(book: Book, before: Book | None, path: str) -> bool:
+    value_in = attrgetter(path)
+    return before is not None and value_in(before) == value_in(book)
+
+
+def _rule(book: Book, before: Book | None) -> Iterator[Unstated]:
     rule = book.strategy.rule
-    if "rule" in written.get("strategy", {}) or (before and before.strategy.rule == rule):
+    if book.is_stated("strategy.rule") or _keeps(book, before, "strategy.rule"):
         return
     # With voters, `none` would leave every trade to the vote, unlike the book's backtests.
     suggestion = str(rule) if book.analysts.models else "none"
@@ -73,8 +79,8 @@ def _rule(written: Mapping[str, Any], book: Book, before: Book | None) -> Iterat
     yield Unstated("strategy.rule", suggestion, default)
 
 
-def _cash(written: Mapping[str, Any], book: Book, before: Book | None) -> Iterator[Unstated]:
-    if "cash" not in written and not (before and before.cash == book.cash):
+def _cash(book: Book, before: Book | None) -> Iterator[Unstated]:
+    if not (book.is_stated("cash") or _keeps(book, before, "cash")):
         yield Unstated("cash", default=f"Without cash, sizes and loss limits assume {book.cash:,f} {book.currency}")
 
 

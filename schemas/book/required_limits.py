@@ -1,8 +1,6 @@
-"""The size and the limits that a book must state before it trades real money. Null counts as stated."""
+"""The size and the limits that a book must state before it trades real money. A null that the user wrote counts."""
 
-from collections.abc import Mapping
 from math import sqrt
-from typing import Any
 
 from quorum.schemas.book.book import Book
 
@@ -39,10 +37,10 @@ def rare_move_pct(bar_s: int) -> float:
     return float(round(5 * sqrt(sqrt(bar_s / 60))))
 
 
-def unstated_limits(written: Mapping[str, Any], book: Book) -> dict[str, float]:
-    """Return a suggested value for each required risk or breaker limit that a book's file leaves out.
+def unstated_limits(book: Book) -> dict[str, float]:
+    """Return a suggested value for each required risk or breaker limit that the user has not chosen.
 
-    `written` is the file's parsed YAML, without defaults. The keys are dotted paths, such as `risk.max_position_pct`.
+    The keys are dotted paths, such as `risk.max_position_pct`.
     """
     limits = suggested_limits(
         len(book.instruments), rare_move_pct(book.features.bar_s), has_portfolio=book.has_portfolio
@@ -51,12 +49,14 @@ def unstated_limits(written: Mapping[str, Any], book: Book) -> dict[str, float]:
     risk["max_position_pct"] = book.risk.max_position_pct or max(risk["max_position_pct"], book.risk.order_pct or 0)
     risk["max_exposure_pct"] = max(risk["max_exposure_pct"], risk["max_position_pct"])
     return {
-        f"{section}.{name}": value
+        f"{section}.{name}": getattr(getattr(book, section), name) or value
         for section, values in limits.items()
         for name, value in values.items()
-        if not _is_stated(name, written.get(section, {}))
+        if not _is_chosen(book, section, name)
     }
 
 
-def _is_stated(name: str, section: Mapping[str, object]) -> bool:
-    return name in section or section.get(_ALTERNATIVES.get(name, name)) is not None
+def _is_chosen(book: Book, section: str, name: str) -> bool:
+    alternative = _ALTERNATIVES.get(name, name)
+    has_alternative = book.is_stated(f"{section}.{alternative}") and getattr(getattr(book, section), alternative)
+    return book.is_stated(f"{section}.{name}") or bool(has_alternative)

@@ -5,8 +5,10 @@ from typing import Any
 
 import msgspec
 
+from quorum.schemas.book.origins import ORIGINS
 from quorum.schemas.migrations.v0_4 import books as v0_4
 from quorum.schemas.migrations.v0_5 import books as v0_5
+from quorum.schemas.migrations.v0_6 import books as v0_6
 
 
 def as_it_ran(stored: bytes) -> bytes:
@@ -21,6 +23,13 @@ def settings_as_they_ran(stored: dict[str, Any]) -> dict[str, Any]:
     return v0_4.with_free_nights(v0_4.without_rollout_horizon(stored))
 
 
+def with_stored_origins(stored: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored book's settings with a section `origins`."""
+    origins = stored.get(ORIGINS)
+    is_traced = isinstance(origins, dict) and origins.get("stated") is not None
+    return stored if is_traced else stored | {ORIGINS: v0_6.origins_of(stored)}
+
+
 def as_its_file_reads(stored: bytes) -> bytes:
     """Return the JSON of a stored book, with the values that its unedited file gets today. Raises DecodeError."""
     if not v0_4.has_stored(stored):
@@ -31,7 +40,8 @@ def as_its_file_reads(stored: bytes) -> bytes:
 
 def lifted_file(written: dict[str, Any], sources_with_keys: Sequence[str]) -> dict[str, Any]:
     """Return the settings of a user's file in today's form. The user has the keys of `sources_with_keys`."""
-    return v0_5.with_inputs_of_daily_job(v0_4.without_rollout_horizon(written), sources_with_keys)
+    lifted = v0_5.with_inputs_of_daily_job(v0_4.without_rollout_horizon(written), sources_with_keys)
+    return with_stored_origins(lifted) if v0_6.is_printed(lifted) else lifted
 
 
 def as_the_user_stated(written: dict[str, Any], text: str) -> dict[str, Any]:

@@ -11,7 +11,6 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from tests.support.pinned import pinned
-from tests.support.settings.idle import PERIODS, dropping_idle
 from tests.support.simulation.checker import violations
 from tests.support.simulation.harness import run
 from tests.support.simulation.hostile import START, Row, Run, Scenario, frame_of
@@ -36,7 +35,7 @@ def replayed(bars: Sequence[Bar], volume: float = LARGE, gap_after: int = 0, **b
         "features": {"ema_fast": 1, "ema_slow": 2, "atr": 2},
         **book,
     }
-    return run(Scenario(0, parse_book(dropping_idle(pinned(settings), *PERIODS)), frame_of(rows, (X,)), []))
+    return run(Scenario(0, parse_book(pinned(settings)), frame_of(rows, (X,)), []))
 
 
 def test_a_reversal_after_a_stop_fill_stays_within_its_approval() -> None:

@@ -10,9 +10,10 @@ from quorum.books.overrides import assignments
 from quorum.books.starter import check_new_book, successor_yaml, write_book
 from quorum.cli.book.ticker import TickerOptions, download_only_prices
 from quorum.cli.printing import say, tell
-from quorum.cli.real_money import require_stated, strategy_summary
+from quorum.cli.real_money import strategy_summary
 from quorum.morning.successor import Choice, successor_of
 from quorum.schemas.book.parse import with_values
+from quorum.schemas.book.real_money import unstated_settings
 from quorum.schemas.errors import BookError, FileAccess
 
 
@@ -32,7 +33,6 @@ def write_successor(
     paper = shlex.join(["quorum", "paper", str(file)])
     text = successor_yaml(with_values(settings, assignments(overrides)), [f"Run it: {paper}"])
     book = build_book(parse_written(text), file)
-    require_stated(book)
     write_book({file: text}, force=True)
 
     say(file, f"  {strategy_summary(book)}")
@@ -42,6 +42,9 @@ def write_successor(
         stop = f"with its stop at {held.stop:g}" if held.stop else "without a stop"
         say(f"  takes over {held.quantity:f} {instrument}, {stop}")
     tell(*remarks)
+    if book.has_real_money and (unstated := unstated_settings(book)):
+        names = ", ".join(setting.name for setting in unstated)
+        tell(f"before `quorum live`, choose {names} in {file}; to keep what Quorum suggests, delete its `origins`")
 
     say(f"Next: {paper}")
     if book.accounts:

@@ -86,7 +86,7 @@ def check(
     verdicts = set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
         findings = check_account(book, name, opened, cannot_withdraw=cannot_withdraw)
-        for subject, verdict, text in chain(book_findings(settings, book), findings):
+        for subject, verdict, text in chain(book_findings(book), findings):
             say(f"{verdict:8}{subject}: {text}")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:

@@ -7,7 +7,6 @@ that of a smaller account, or the volume is no volume, and the caveat says what 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from quorum.books.default_cash import has_default_cash
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.runs.caveat import MANY_TIMES, Caveat, Remedy, first_values
 from quorum.runs.excess_volume import excess_factor
@@ -22,7 +21,7 @@ _IN_PARTS = Remedy("start with less, or set {setting} to fill in parts", "venue.
 
 def is_refused_for_volume(book: Book, instrument: Instrument, beyond_volume: int, fills: int) -> bool:
     """Return whether an instrument's fills of many times their bar's volume show that the run's figures are wrong."""
-    return beyond_volume > RARE_SHARE * fills and "volume" not in instrument.assumed and not has_default_cash(book)
+    return beyond_volume > RARE_SHARE * fills and "volume" not in instrument.assumed and book.is_stated("cash")
 
 
 def of_volume(book: Book, watch: TradingWatch, facts: Mapping[str, Any]) -> Iterator[Caveat]:

@@ -26,6 +26,7 @@ from quorum.research.frames.tables import Labels
 from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.origins import entries_of, with_origins
 from quorum.schemas.book.strategy import DEFAULT_RULE
 from quorum.schemas.errors import ArchiveError
 
@@ -103,9 +104,10 @@ class ImportedBars:
 
     @cached_property
     def book(self) -> dict[str, Any]:
-        """The book that `quorum new` would write for the bars."""
+        """The book that `quorum new` would write for the bars. The user has chosen nothing in it."""
         fitted = fitted_to_inventory(self._inventory, str(self.folder), ())
-        return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule=DEFAULT_RULE)))
+        written = parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule=DEFAULT_RULE))
+        return with_origins(written, assumed=entries_of(written))
 
     def seen_by(self, book: Book) -> tuple[np.ndarray, ...]:
         """Return five arrays that describe the imported bars as a book reads them, in the order of the table.

@@ -17,5 +17,7 @@ class Need(NamedTuple):
     is_met: Callable[[Book, Any], object]
     """Takes the book and the section that contains the setting, such as one instrument."""
     switches: str = ""
-    """Paths of the settings that decide the condition. If a sweep, a what-if or `--set` changes one, the book's own
-    values may become idle, and are then dropped. Leave it empty if dropping them would remove a safeguard."""
+    """Paths of the settings that decide the condition."""
+    is_safeguard: bool = False
+    """Whether the settings are limits, stops or sizes that the user counts on. Only those are refused if they are idle,
+    and not if the user has turned a switch off, or has overridden it."""

@@ -9,7 +9,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.exits import EXITS
-from quorum.schemas.book.features import starter_averages
 from quorum.schemas.book.needs.need import Need
 from quorum.schemas.book.risk import SIZING_NUMBERS
 from quorum.schemas.zones import DAY_S
@@ -31,9 +30,7 @@ def _reads_indicators(book: Book) -> bool:
 
 
 def _reads_average(book: Book, feature: str) -> bool:
-    # `quorum new` has written these periods, so the user has meant nothing by them.
-    is_left_over = (book.features.ema_fast, book.features.ema_slow) == starter_averages(book.features.bar_s)
-    return feature in book.strategy.features_read.values() or _reads_indicators(book) or is_left_over
+    return feature in book.strategy.features_read.values() or _reads_indicators(book)
 
 
 def _reads_atr(book: Book) -> bool:
@@ -80,7 +77,7 @@ def _sizing_need(number: str, method: str) -> Need:
 def _breaker_need(name: str, limit: str) -> Need:
     settings = f"breakers.responses.{name} breakers.resets.{name}"
     advice = f"while that breaker is off; set {limit}, {_OR_REMOVE}"
-    return Need(settings, advice, lambda book, _: book.breakers.uses([name]), f"breakers.{limit}")
+    return Need(settings, advice, lambda book, _: book.breakers.uses([name]), f"breakers.{limit}", is_safeguard=True)
 
 
 def _cost_need(cost: str, *kinds: str) -> Need:
@@ -109,12 +106,14 @@ TRADING_NEEDS = (
         f"except on a future; set `kind: future`, {_OR_REMOVE}",
         lambda _, instrument: instrument.kind == "future",
         "instruments.*.kind",
+        is_safeguard=True,
     ),
     Need(
         "instruments.*.close_before_expiry_min",
         f"without an `expiry`; set that, {_OR_REMOVE}",
         lambda _, instrument: instrument.expiry,
         "instruments.*.expiry",
+        is_safeguard=True,
     ),
     Need(
         "foreign_cash",
@@ -122,32 +121,47 @@ TRADING_NEEDS = (
         lambda book, _: book.conversions,
         "instruments currency",
     ),
-    # A change of the rule must not drop a stop or a limit unnoticed, so these have no switches.
+    # Portfolios
     Need(
         f"{_ALL_EXITS} exits.stop_pct exits.take_profit_pct strategy.stop_atr strategy.take_profit_atr"
-        f" strategy.hold_exits {_SIZING} risk.order_quantity risk.min_reward_to_risk execution.route"
-        " instruments.*.roll_to",
+        f" {_SIZING} risk.order_quantity risk.min_reward_to_risk",
         _PORTFOLIO,
         lambda book, _: not book.has_portfolio,
+        "strategy.rule",
+        is_safeguard=True,
     ),
-    Need("strategy.mode", _PORTFOLIO, lambda book, strategy: not (book.has_portfolio and strategy.mode == "override")),
+    Need(
+        "strategy.hold_exits execution.route instruments.*.roll_to",
+        _PORTFOLIO,
+        lambda book, _: not book.has_portfolio,
+        "strategy.rule",
+    ),
+    Need(
+        "strategy.mode",
+        _PORTFOLIO,
+        lambda book, strategy: not (book.has_portfolio and strategy.mode == "override"),
+        "strategy.rule",
+    ),
     # Sizes
     Need(
         "risk.order_pct",
         "on the weights of a @portfolio; scale them in its file, and remove this setting",
         lambda book, _: not book.has_portfolio or book.risk.manual_trades,
-        "strategy.rule risk.manual_trades",
+        "strategy.rule",
+        is_safeguard=True,
     ),
     Need(
         _SIZING,  # `order_pct` still decides whether the book may borrow
         "while risk.order_quantity fixes the size; remove one of them",
         lambda _, risk: risk.order_quantity is None,
         "risk.order_quantity",
+        is_safeguard=True,
     ),
     Need(
         "risk.may_rise_to.order_pct",
         f"without risk.order_pct; set that, {_OR_REMOVE}",
         lambda book, _: book.risk.order_pct,
+        "risk.order_pct",
     ),
     *(_sizing_need(number, method) for number, method in SIZING_NUMBERS.items()),
     # Votes
@@ -160,6 +174,12 @@ TRADING_NEEDS = (
     Need(
         "strategy.bias_ttl_min on_unrecorded"
         " breakers.max_failed_votes breakers.max_failed_verdicts_pct breakers.max_disagreement_pct",
+        f"without voters; name some in analysts.models, {_OR_REMOVE}",
+        lambda book, _: book.asked,
+        _VOTERS,
+    ),
+    Need(
+        "rag.show_to_models",
         f"without voters; name some in analysts.models, {_OR_REMOVE}",
         lambda book, _: book.asked,
         _VOTERS,
@@ -209,6 +229,7 @@ TRADING_NEEDS = (
         "without a trailing stop; set trail_atr or trail_pct",
         lambda _, exits: exits.trail_atr or exits.trail_pct,
         "exits.trail_atr exits.trail_pct",
+        is_safeguard=True,
     ),
     Need(
         "exits.follow exits.min_step_atr",
@@ -226,6 +247,8 @@ TRADING_NEEDS = (
         "strategy.flat_before_close_min",
         f"without an instrument that has a `calendar`, and bars of a day or less; set those, {_OR_REMOVE}",
         lambda book, _: book.calendars and book.features.bar_s <= DAY_S,
+        "instruments features.bar_s",
+        is_safeguard=True,
     ),
     # Orders
     Need(
@@ -246,6 +269,7 @@ TRADING_NEEDS = (
         "without a perpetual or a future; limit spot positions with risk.max_exposure_pct or risk.min_cash_pct",
         lambda book, _: book.has_derivatives,
         "instruments",
+        is_safeguard=True,
     ),
     Need(
         "risk.confirm_within_s",

@@ -32,6 +32,12 @@ def _reads_sentiment(book: Book, _: object) -> bool:
 
 _VOTE_NEEDS = (
     Need(
+        "analysts.screen rollout.candidates",
+        f"without voters; name some in analysts.models, {_OR_REMOVE}",
+        lambda book, _: book.analysts.models,
+        _VOTERS,
+    ),
+    Need(
         _in("analysts", "when every_min on_news news_cooldown_s deadline_s prompt language market sample mask")
         + " analysts.extras analysts.exact_times"
         + " consensus text.max_tokens",

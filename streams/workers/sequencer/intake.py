@@ -18,7 +18,7 @@ from quorum.agents.settings import new_desk
 from quorum.schemas import base
 from quorum.schemas.alerts.catalog import Alert, Problem, stored_facts
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
-from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.book.book import Book, book_of, with_traced_origins
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.book.real_money import refusal_for, unstated_settings
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
@@ -29,6 +29,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import HOST_PREFIX
+from quorum.schemas.migrations.books import as_it_ran
 from quorum.schemas.migrations.codes import code_of
 from quorum.schemas.refusals import CONFLICT, DUPLICATE, INVALID, STALE, UNKNOWN_KEY, WRONG_TOPIC
 from quorum.schemas.topics import (
@@ -511,6 +512,9 @@ def _check_settings(request: BookChangeRequested, name: str, running_books: Sequ
     try:
         book = book_of(request.settings)
 
+        # The request is read like a file: what it writes is stated, unless it has a section `origins`.
+        book = with_traced_origins(book, msgspec.json.decode(as_it_ran(request.settings.encode())))
+
         # If the topic `books` has lost a running book's settings, they are sent again, and name themselves as the ones
         # that they replace. They are then checked as unchanged settings, and not as those of a new book.
         are_resent = previous is None and request.replaces_sha256 == settings_sha256(request.settings)
@@ -531,7 +535,7 @@ def _check_settings(request: BookChangeRequested, name: str, running_books: Sequ
 
     # With real money, the user must write down the important settings, and not rely on their defaults.
     if book.has_real_money:
-        unwritten_settings = unstated_settings(msgspec.json.decode(request.settings), book, previous)
+        unwritten_settings = unstated_settings(book, previous)
         if unwritten_settings:
             raise _refusal(request, "settings", Problem("limits_unstated", error=refusal_for(unwritten_settings)))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorum.agents.policy.ways_of_asking import way_of_asking
-from quorum.books.files import load_book, read_settings
+from quorum.books.files import load_book
 from quorum.cli.log_search import open_log
 from quorum.importers.downloads import exchange_history
 from quorum.morning.record import Successor, record_for
@@ -44,7 +44,7 @@ def test_the_book_has_the_venues_ids_the_holdings_and_all_that_real_money_needs(
     assert traded == dict.fromkeys(("NVDA@alpaca", "AAPL@alpaca"), (1, Decimal("0.01"), "XNYS"))
     assert (book.analysts.models, book.asked, book.consensus.agree) == (("trend",), ("trend", "reader"), 1)
     assert (book.has_real_money, book.risk.confirm_real_entries) == (True, True)
-    assert (unstated_settings(read_settings(REAL), book), book.budget.covers("reader")) == ([], False)
+    assert (unstated_settings(book), book.budget.covers("reader")) == ([], False)
 
     position = book.holdings.positions["AAPL@alpaca"]
     assert (position.quantity, position.stop) == (10, pytest.approx(float(held["stop_price"]), abs=0.01))

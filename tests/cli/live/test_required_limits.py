@@ -44,4 +44,4 @@ def test_play_money_only_warns(accounts: object, tmp_path: Path, capsys: pytest.
 @pytest.mark.parametrize(("rule", "missing"), [("", 0), ("ema_cross", 9)])
 def test_a_starter_states_the_limits_only_if_it_has_voters(rule: str, missing: int, full: bool) -> None:
     written = yaml.safe_load(book_yaml("b", Fitted(({"id": "A@x"},)), "", "", file="b.yaml", rule=rule, full=full))
-    assert len(unstated_limits(written, parse_book(written))) == missing
+    assert len(unstated_limits(parse_book(written))) == missing

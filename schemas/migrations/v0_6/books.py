@@ -1,0 +1,65 @@
+"""Books up to 0.6.0 were stored and printed with every default, and without a record of who had chosen a value."""
+
+from decimal import Decimal, InvalidOperation
+from typing import Any
+
+from quorum.schemas.book.origins import ORIGINS, entry
+
+_CHOSEN_CASH = {usual * scale for usual in (100_000, 10_000_000) for scale in (1, 100, 1_000, 10_000)}
+"""The amounts that Quorum chose, by the currency and by whether the book had futures."""
+_ONLY_WHEN_PRINTED = frozenset(
+    "calendars currency cash periods_per_year mark_every_min replay features text analysts consensus rollout strategy"
+    " exits risk breakers rag lessons execution venue models budget on_unrecorded operators accounts".split()
+)
+"""Nobody types all of these. `quorum books show` and `quorum new --full` printed them."""
+
+
+def is_printed(written: dict[str, Any]) -> bool:
+    """Return whether a file is a book that was printed with all its defaults."""
+    return ORIGINS not in written and written.keys() >= _ONLY_WHEN_PRINTED
+
+
+def origins_of(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the section `origins` for a book with all its defaults. Any other value counts as its user's."""
+    agreed = _section(settings, "budget").get("agreed")
+    has_written_budget = isinstance(agreed, list | tuple) and "*" in agreed
+    assumed = _inherited_costs(_section(settings, "venue"))
+    if (cash := _number(settings.get("cash"))) in _CHOSEN_CASH and _may_be_scaled(settings):
+        assumed.append(entry("cash", cash))
+    if not _section(settings, "analysts").get("models"):
+        assumed.append(entry("strategy.mode", "advisory"))
+    return {"stated": ["budget.per_day_usd"] if has_written_budget else [], "assumed": assumed}
+
+
+def _may_be_scaled(settings: dict[str, Any]) -> bool:
+    instruments = settings.get("instruments")
+    listed = instruments if isinstance(instruments, list | tuple) else ()
+    has_futures = any(isinstance(instrument, dict) and instrument.get("kind") == "future" for instrument in listed)
+    return has_futures or settings.get("currency") in ("JPY", "INR", "HUF", "KRW", "CLP", "IDR", "VND")
+
+
+def _inherited_costs(venue: dict[str, Any]) -> list[str]:
+    """Return the costs under `fees` that equal those of their venue, or else the book's."""
+    fees = _section(venue, "fees")
+    inherited = []
+    for name in map(str, fees):
+        parent = _section(fees, name.rpartition("@")[2]) if "@" in name else {}
+        for cost, value in _section(fees, name).items():
+            if value == (parent or venue).get(cost):
+                inherited.append(entry(f"venue.fees.{name}.{cost}", _number(value)))
+    return inherited
+
+
+def _number(value: object) -> Decimal | None:
+    """Return a number that may be stored as text."""
+    try:
+        number = Decimal(str(value))
+    except InvalidOperation:
+        return None
+    return number if number.is_finite() else None
+
+
+def _section(settings: dict[str, Any], name: str) -> dict[str, Any]:
+    """Return a section of a book; an empty one if it is no map, which the book's parser reports."""
+    section = settings.get(name)
+    return section if isinstance(section, dict) else {}

@@ -16,7 +16,7 @@ def name_unused(book: Book, path: Path) -> None:
     if not unused:
         return
     first, *others = unused
-    sentence = f"{path}: {first} is unused, as it has no effect {unused[first]}"
+    sentence = f"{path}: unused: {first} has no effect {unused[first]}"
     if others:
         more = f" and {len(others) - MAX_NAMED} more" if len(others) > MAX_NAMED else ""
         sentence += f". Also unused: {', '.join(others[:MAX_NAMED])}{more}"

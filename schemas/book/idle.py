@@ -107,17 +107,25 @@ def _is_turned_off(book: Book, switches: Iterable[str]) -> bool:
     """Return whether the user has written one of these switches as off."""
     for switch in filter(book.is_stated, switches):
         *parents, name = switch.split(".")
-        if not any(_value_and_default(section, name)[0] for _, section in _sections(book, parents)):
+        is_on = any(_value_and_default(section, name)[0] for _, section in _sections(book, parents))
+        if not is_on or switch == "risk.sizing":  # choosing one method turns the others off
             return True
     return False
 
 
 def without_idle(book: Book) -> Book:
     """Return a book that acts the same, with the default in place of each idle setting."""
+    return split_idle(book)[0]
+
+
+def split_idle(book: Book) -> tuple[Book, list[Idle]]:
+    """Return a book without its idle settings, and those settings."""
+    dropped: list[Idle] = []
     while settings := list(idle_settings(book)):  # one of them may be what another needs
+        dropped += settings
         for idle in sorted(settings, key=lambda each: -len(each.steps)):
             book = _replaced(book, idle.steps, idle.default)  # a section comes after the settings in it
-    return book
+    return book, dropped
 
 
 # Overrides

@@ -20,6 +20,7 @@ from quorum.schemas.book.idle import (
     marked,
     overrides_of,
     refuse_lost_safeguards,
+    split_idle,
     unused_settings,
     without_idle,
     without_mark,
@@ -47,9 +48,8 @@ def parse_book(data: object) -> Book:
     written = book_as_stated(data)
     book = _without_vote(written)
     overrides = overrides_of(data)
-    idle = list(idle_settings(book))
+    acting, idle = split_idle(book)
     refuse_lost_safeguards(book, idle, overrides)
-    acting = without_idle(book) if idle else book
     _refuse_contradictions(contradictions(acting))
 
     unused = unused_settings(book, idle, overrides)
@@ -237,7 +237,11 @@ def _with_fees(venue: dict[str, Any]) -> dict[str, Any]:
 def _for_both_sides(fees: dict[str, Any]) -> dict[str, Any]:
     """Return costs in which the taker's fee also holds for resting orders, unless those have their own."""
     fees = _alone(fees)
-    return {"maker_bps": fees["taker_bps"]} | fees if "taker_bps" in fees else fees
+    try:
+        bounded(msgspec.convert({"taker_bps": fees["taker_bps"]}, Fees))
+    except KeyError, msgspec.ValidationError:  # the error of a wrong fee must name the one that was written
+        return fees
+    return {"maker_bps": fees["taker_bps"]} | fees
 
 
 def _alone(fees: dict[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Every setting acts, or its book is refused. The settings come from the schema, so a new one needs a case."""
+"""Every setting acts, is named as unused, or is refused. They come from the schema, so a new one needs a case."""
 
 import msgspec
 import pytest

@@ -71,7 +71,7 @@ def _cools_down(book: Book) -> bool:
 
 def _sizing_need(number: str, method: str) -> Need:
     advice = f"without `risk.sizing: {method}`; set that, {_OR_REMOVE}"
-    return Need(f"risk.{number}", advice, lambda _, risk: risk.sizing == method, "risk.sizing")
+    return Need(f"risk.{number}", advice, lambda _, risk: risk.sizing == method, "risk.sizing", is_safeguard=True)
 
 
 def _breaker_need(name: str, limit: str) -> Need:

@@ -19,6 +19,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import without_mark
 from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
+from quorum.schemas.book.origins import Origins
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import Command
@@ -63,7 +64,7 @@ class Case(NamedTuple):
     value: object
     """Any value but the default."""
     needs: Settings = NOTHING
-    """Other settings without which it is idle. If one of them is left out, the book must be refused."""
+    """Other settings without which it is idle. Without one of them, it must be named as unused, or be refused."""
     scene: Settings = NOTHING
     """Other settings that only bring about the occasion, as a loan does for a rate of interest."""
     observe: Observer = logged
@@ -81,7 +82,7 @@ def every_setting() -> list[str]:
         prefix = place.replace("[]", ".*").replace(".NAME", ".*")
         names = [name for name, setting in settings_in(section).items() if not settings_in(setting)]
         paths += [f"{prefix}.{name}".removeprefix(".") for name in names]
-    return paths
+    return [path for path in paths if not path.startswith("origins.")]  # a record, and no setting
 
 
 def book_with(*changes: Settings) -> Book:
@@ -106,26 +107,39 @@ def faults_of(setting: str, case: Case) -> Iterator[str]:
     for left_out in lacking:
         needs = {name: value for name, value in case.needs.items() if name not in left_out}
         try:
-            book_with(case.scene, needs, {path: case.value})
+            book = book_with(case.scene, needs, {path: case.value})
         except BookError:
             continue
-        if not _acts(path, case, needs):
+        if not (_is_named_unused(book, setting, path) or _acts(path, case, needs)):
             yield f"{path} is accepted and ignored without {' and '.join(left_out)}"
 
 
 def is_ignored_with(setting: str, case: Case, strategy: Settings) -> bool:
     """Return whether a book with another kind of strategy accepts a setting, and behaves the same."""
     case = case._replace(scene={**case.scene, **strategy})
+    path = _path_of(setting, case)
     try:
-        return not _acts(_path_of(setting, case), case, case.needs)
+        book = book_with(case.scene, case.needs, {path: case.value})
+        return not (_is_named_unused(book, setting, path) or _acts(path, case, case.needs))
     except BookError, StrategyAnswerError:
         return False
+
+
+def _is_named_unused(book: Book, setting: str, path: str) -> bool:
+    """Return whether a book names a setting as unused, or the section around it, or an entry in it."""
+    names = [f"{name}." for name in book.origins.unused]
+    return any(name.startswith(f"{own}.") or f"{own}.".startswith(name) for name in names for own in (setting, path))
 
 
 def _acts(path: str, case: Case, needs: Settings) -> bool:
     before = book_with(case.scene, needs, {} if case.instead_of is None else {path: case.instead_of})
     after = book_with(case.scene, needs, {path: case.value})
-    return _observed(case.observe, msgspec.json.encode(before)) != _observed(case.observe, msgspec.json.encode(after))
+    return observed(case.observe, before) != observed(case.observe, after)
+
+
+def observed(observe: Observer, book: Book) -> object:
+    """Return what an observer sees of a book. Books with the same values share one run."""
+    return _observed(observe, msgspec.json.encode(msgspec.structs.replace(book, origins=Origins(stated=()))))
 
 
 @cache  # many cases start from the same book

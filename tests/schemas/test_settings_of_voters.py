@@ -26,10 +26,12 @@ def usual_request(kind):
 
 
 def is_ignored(kind, setting):
-    """Return whether a voter of this kind accepts a setting, and no request changes."""
+    """Return whether a voter of this kind accepts a setting without a word, and no request changes."""
     try:
         book = book_with(ASKS, of_kind(kind), {setting.replace("*", "m"): CASES[setting].value})
     except BookError:
+        return False
+    if setting.replace("*", "m") in book.origins.unused:
         return False
     if kind not in HOSTED:
         return (kind, setting) not in READ_IN_PROCESS

@@ -87,10 +87,10 @@ def every_setting() -> list[str]:
 
 def book_with(*changes: Settings) -> Book:
     """Return the plain book with these settings, as if its file stated them all. Raises BookError."""
-    return parse_settings(_stating(*changes), FOLDER / "book.yaml")
+    return parse_settings(stating(*changes), FOLDER / "book.yaml")
 
 
-def _stating(*changes: Settings) -> dict[str, Any]:
+def stating(*changes: Settings) -> dict[str, Any]:
     data = PLAIN
     for values in changes:
         data = with_values(data, deepcopy(values))
@@ -99,7 +99,7 @@ def _stating(*changes: Settings) -> dict[str, Any]:
 
 def faults_of(setting: str, case: Case) -> Iterator[str]:
     """Yield each way in which a setting is accepted and ignored: with all that it needs, with a part, or alone."""
-    path = _path_of(setting, case)
+    path = path_of(setting, case)
     if not _acts(path, case, case.needs):
         yield f"{path} changes nothing, although it has all that it needs"
 
@@ -117,7 +117,7 @@ def faults_of(setting: str, case: Case) -> Iterator[str]:
 def is_ignored_with(setting: str, case: Case, strategy: Settings) -> bool:
     """Return whether a book with another kind of strategy accepts a setting, and behaves the same."""
     case = case._replace(scene={**case.scene, **strategy})
-    path = _path_of(setting, case)
+    path = path_of(setting, case)
     try:
         book = book_with(case.scene, case.needs, {path: case.value})
         return not (_is_named_unused(book, setting, path) or _acts(path, case, case.needs))
@@ -147,9 +147,9 @@ def _observed(observe: Observer, book: bytes) -> object:
     return observe(msgspec.json.decode(book, type=Book))
 
 
-def _path_of(setting: str, case: Case) -> str:
+def path_of(setting: str, case: Case) -> str:
     """Return a setting's path with a name or an index in place of each `*`."""
-    data: Any = _stating(case.scene, case.needs)
+    data: Any = stating(case.scene, case.needs)
     steps = []
     for name in setting.split("."):
         step = name

@@ -28,6 +28,7 @@ from quorum.schemas.book.idle import (
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
 from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
+from quorum.schemas.book.origins import ORIGINS, Origins, entry
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import OutOfBoundsError, Section, bounded, copied
 from quorum.schemas.book.strategy import DEFAULT_RULE
@@ -72,7 +73,7 @@ def _without_vote(book: Book) -> Book:
 def book_as_stated(data: object) -> Book:
     """Build a book with its idle settings. Those may still contradict others, since they will be left out."""
     refuse_logins(data)
-    written = without_mark(data)
+    written = _without_printed_maker_fee(without_mark(data))
     try:
         filled: Any = _completed(_with_defaults(_with_sizing(written, overrides_of(data))))
         book = msgspec.convert(filled, Book)
@@ -111,7 +112,8 @@ def restated(stored: dict[str, Any]) -> dict[str, Any]:
         book = with_traced_origins(msgspec.convert(stored, Book), stored)
     except msgspec.ValidationError:  # `parse_book` reports it
         return stored
-    return as_stored(without_derived(stored, book), book)
+    traced = stored | {ORIGINS: msgspec.to_builtins(book.origins)}
+    return as_stored(without_derived(traced, book), book)
 
 
 def without_derived(settings: dict[str, Any], book: Book) -> dict[str, Any]:
@@ -222,6 +224,22 @@ def _completed(data: object) -> object:
     if isinstance(venue, dict):
         data = data | {"venue": _with_fees(venue)}
     return data | {"strategy": strategy}
+
+
+def _without_printed_maker_fee(data: Any) -> Any:  # noqa: ANN401 - any parsed file
+    """Return a book's file without a maker's fee that Quorum has printed, so that it follows an edit of the taker's."""
+    try:
+        maker_bps = data["venue"]["maker_bps"]
+        given = msgspec.convert(data[ORIGINS], Origins)
+    except LookupError, TypeError, msgspec.ValidationError:  # the book's parser says what is wrong, if anything
+        return data
+    if given.stated is None or "venue.maker_bps" in given.stated:
+        return data
+
+    # A default beside a stated taker's fee is that of a stored book, which has run with both.
+    is_default = maker_bps == Fees().maker_bps and "venue.taker_bps" not in given.stated
+    is_printed = is_default or entry("venue.maker_bps", maker_bps) in given.assumed
+    return without_values(data, ["venue.maker_bps"]) if is_printed else data
 
 
 def _with_fees(venue: dict[str, Any]) -> dict[str, Any]:

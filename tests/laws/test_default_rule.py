@@ -7,7 +7,6 @@ from quorum.agents.settings import strategy_settings
 from quorum.api.chart.indicators import drawn_for
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.book.strategy import DEFAULT_RULE
-from quorum.schemas.errors import IdleSettingError
 from quorum.strategies.library import library
 from tests.support.architecture.tree import packages, sources
 from tests.support.research.daily_bars import walk
@@ -55,10 +54,9 @@ def test_the_desk_and_the_chart_see_one_strategy_in_both():
     assert strategy_settings(book_with({}, {})) != strategy_settings(books[0])
 
 
-def test_a_period_that_nothing_reads_is_refused():
+def test_a_period_that_nothing_reads_is_named_as_unused():
     assert book_with({"fast.period": 4}, {"ema_slow": 30}).features.ema_slow == 30
-    with pytest.raises(IdleSettingError):
-        book_with({"fast.period": 4}, {"ema_fast": 5})
+    assert list(book_with({"fast.period": 4}, {"ema_fast": 5}).origins.unused) == ["features.ema_fast"]
 
 
 def test_the_parameters_of_another_rule_do_not_outlast_a_change_to_it():

@@ -20,18 +20,14 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.book.real_money import unstated_settings
 from quorum.schemas.book.risk import SIZING_NUMBERS
 from quorum.schemas.errors import BookError
+from quorum.strategies.library import built_in_name
 from tests.schemas.test_every_setting import CASES
 from tests.support.settings.harness import FOLDER, book_with, path_of, stating
 from tests.support.streams.accounts import LIMITS
 
 FILE = FOLDER / "book.yaml"
 ACCOUNT = {"accounts": {"test": {"kind": "own", **LIMITS}}}
-OFF = None, False, 0, "", [], {}
-NEEDED = {
-    "exits.stop_pct": "the other exits would manage a position without a stop",
-    "strategy.stop_atr": "the other exits would manage a position without a stop",
-}
-"""Switches whose loss gets a book refused, with the risk."""
+OFF = None, False, 0, [], {}
 
 
 def with_setting(setting):
@@ -40,9 +36,16 @@ def with_setting(setting):
 
 
 def as_shown(book):
-    """Return a book as `quorum books show` prints it, with its Python files beside it."""
-    settings = with_code_as(msgspec.to_builtins(book), lambda code: code)
-    return msgspec.json.decode(msgspec.json.encode(settings)) if not book.code else settings
+    """Return a book as `quorum books show` prints it."""
+    settings = with_code_as(msgspec.to_builtins(book), lambda code: built_in_name(code) or code.file)
+    return yaml.safe_load(yaml.safe_dump(settings))
+
+
+def beside_its_code(book, folder):
+    """Write a book's Python files into a folder, and return the path of a book's file there."""
+    for code in book.code:
+        (folder / code.file).write_text(code.source)
+    return folder / "book.yaml"
 
 
 def value_at(book, path):
@@ -66,8 +69,9 @@ def default_changes_book(setting):
     return msgspec.structs.replace(written, budget=book.budget, documents=book.documents) != book
 
 
-# A sizing number has no value without its method, and selects that.
-WITH_A_DEFAULT = [name for name, case in CASES.items() if name.removeprefix("risk.") not in SIZING_NUMBERS]
+# A sizing number has no value without its method, and selects that. The other two are required where they apply.
+WITHOUT_A_DEFAULT = *(f"risk.{number}" for number in SIZING_NUMBERS), "instruments.*.members", "models.*.code"
+WITH_A_DEFAULT = [setting for setting in CASES if setting not in WITHOUT_A_DEFAULT]
 
 
 @pytest.mark.parametrize("setting", WITH_A_DEFAULT)
@@ -76,21 +80,25 @@ def test_writing_down_a_default_changes_nothing(setting):
 
 
 @pytest.mark.parametrize("setting", CASES)
-def test_a_book_that_is_shown_or_stored_loads_as_it_was(setting):
+def test_a_book_that_is_shown_or_stored_loads_as_it_was(setting, tmp_path):
     book = with_setting(setting)
 
-    for again in parse_settings(as_shown(book), FILE), decode_book(msgspec.json.encode(book)):
+    for again in (
+        parse_settings(as_shown(book), beside_its_code(book, tmp_path)),
+        decode_book(msgspec.json.encode(book)),
+    ):
         assert again == book
         assert word_of_user(again) == word_of_user(book)
 
 
 @pytest.mark.parametrize("setting", [name for name in CASES if not name.startswith(("accounts", "operators"))])
-def test_a_book_like_another_has_the_same_choices(setting):
+def test_a_book_like_another_has_the_same_choices(setting, tmp_path):
     book = with_setting(setting)
     if book.accounts or book.operators or any(model.weights for model in book.models.values()):
         book = book_with({"cash": 100_000})
+    file = beside_its_code(book, tmp_path)
 
-    copy = parse_settings(settings_of(book, FOLDER), FILE)
+    copy = parse_settings(settings_of(book, tmp_path), file)
 
     assert copy == book
     assert chosen_in(copy) == chosen_in(book)
@@ -106,12 +114,15 @@ def refused_switches(setting):
     settings = stating(case.scene, case.needs, {path_of(setting, case): case.value})
     needs = [need for need in idle.NEEDS if setting in idle._patterns(need.settings)]
     switches = {switch for need in needs for switch in need.switches.split() if "*" not in switch}
-    for switch in sorted(switches - NEEDED.keys() | {setting} - {name for name in [setting] if "*" in name}):
+    switches |= set() if "*" in setting else {setting}
+    if settings.get("strategy", {}).get("rule") == "portfolio_vote":  # its voters are no feature, but its strategy
+        switches.discard("analysts.models")
+    for switch in sorted(switches):
         for off in OFF:
             try:
                 parse_settings(idle.without_mark(with_values(settings, {switch: off})), FILE)
             except BookError as error:
-                if error.code in ("idle_setting", "contradiction") and switch not in NEEDED:
+                if error.code in ("idle_setting", "contradiction"):
                     yield f"{switch}: {off!r}: {error}"
 
 
@@ -149,14 +160,30 @@ def test_a_stated_fee_holds_for_resting_orders_too_unless_they_have_their_own():
     assert book_with({"venue": {"taker_bps": 2, "maker_bps": 1}}).venue.maker_bps == 1
 
 
+@pytest.mark.parametrize("before", [{}, {"venue.taker_bps": 2}])
+def test_a_fee_that_is_edited_in_a_shown_book_holds_for_resting_orders_too(before):
+    shown = as_shown(book_with(before))
+    shown["venue"]["taker_bps"] = 3
+
+    assert parse_settings(shown, FILE).venue.maker_bps == 3
+
+
+def test_a_run_of_an_earlier_release_keeps_the_fees_that_it_paid(tmp_path):
+    stored = as_shown(book_with({"venue": {"taker_bps": 2, "maker_bps": 10}}))
+    del stored["origins"]
+    (file := tmp_path / "book.json").write_bytes(msgspec.json.encode(stored))
+
+    assert inspect_book(file).venue.maker_bps == decode_book(file.read_bytes()).venue.maker_bps == 10
+
+
 # Planted bugs
 
 
-def test_a_printed_default_that_counts_as_a_choice_is_found(monkeypatch):
+def test_a_printed_default_that_counts_as_a_choice_is_found(monkeypatch, tmp_path):
     monkeypatch.setattr(origins, "default_of", lambda _: ...)
 
     with pytest.raises(AssertionError):
-        test_a_book_that_is_shown_or_stored_loads_as_it_was("cash")
+        test_a_book_that_is_shown_or_stored_loads_as_it_was("cash", tmp_path)
 
 
 def test_a_switch_that_is_not_seen_as_off_is_found(monkeypatch):

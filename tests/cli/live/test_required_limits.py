@@ -41,7 +41,20 @@ def test_play_money_only_warns(accounts: object, tmp_path: Path, capsys: pytest.
 
 
 @pytest.mark.parametrize("full", [False, True])
-@pytest.mark.parametrize(("rule", "missing"), [("", 0), ("ema_cross", 9)])
-def test_a_starter_states_the_limits_only_if_it_has_voters(rule: str, missing: int, full: bool) -> None:
+@pytest.mark.parametrize("rule", ["", "ema_cross"])
+def test_no_limit_of_a_starter_is_the_users_until_it_is_changed(rule: str, full: bool) -> None:
     written = yaml.safe_load(book_yaml("b", Fitted(({"id": "A@x"},)), "", "", file="b.yaml", rule=rule, full=full))
-    assert len(unstated_limits(parse_book(written))) == missing
+    assert len(unstated_limits(parse_book(written))) == 9
+    written["risk"] = written.get("risk", {}) | {"order_pct": 5}
+    assert len(unstated_limits(parse_book(written))) == 8
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_a_starter_with_an_account_runs_once_the_printed_block_is_pasted(full: bool, tmp_path: Path) -> None:
+    text = book_yaml("b", Fitted(({"id": "A/USD@x"},)), "", "", file="b.yaml", full=full)
+    written = yaml.safe_load(text) | {"accounts": REAL["accounts"], "archive": ""}
+    (path := tmp_path / "b.yaml").write_text(yaml.safe_dump(written))
+    refused = quorum("live", path)
+    assert "must state strategy.rule, cash, risk.order_pct" in refused.err
+    path.write_text(yaml.safe_dump(written | yaml.safe_load(refused.out)))
+    assert load_live_book(path, ()).risk.order_pct == 20

@@ -15,6 +15,7 @@ from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
+from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError
 from quorum.schemas.logins import has_login, without_logins
@@ -184,10 +185,10 @@ def doubt_about_commas(values: str) -> str:
     return f"is {joined[0]} one number or two? Write it as {number}, or put a comma and a space between all values"
 
 
-def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:
-    """Raise BookError if `--set` names a setting that the sweep varies, because its value would never be used."""
-    if both := sorted(assignments(overrides or ()).keys() & set(varied)):
-        raise BookError(f"--set {both[0]} would have no effect, because the sweep varies that setting; omit it")
+def overruled_by_sweep(overrides: Sequence[str] | None, varied: Iterable[str]) -> list[str]:
+    """Return a sentence for each `--set` that is unused, because the sweep varies its setting."""
+    both = sorted(assignments(overrides or ()).keys() & set(varied))
+    return unused_notes([IdleOption(f"--set {path}", "names a setting that the sweep varies") for path in both])
 
 
 def parse_value(text: str) -> Scalar | None:

@@ -1,7 +1,7 @@
 """Options that several commands share, and the checks of their values."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from pathlib import Path
@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.schemas.errors import QuorumError
 
 Overrides = Annotated[
@@ -60,6 +61,7 @@ MODEL_FORMS = (
 )
 SERVE_PORT = 8600
 SERVE_URL = f"http://127.0.0.1:{SERVE_PORT}"
+_NAMED_AS_UNUSED = "quorum.unused_options"
 
 
 def book_name(name: str) -> str:
@@ -89,11 +91,37 @@ Wait = Annotated[float, typer.Option("--wait", min=0, help="Maximum seconds to w
 
 
 def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
-    """Raise QuorumError if the user gave one of these parameters, which do not apply to `mode`, such as "a run"."""
-    for each in ctx.command.params:
-        source = ctx.get_parameter_source(each.name) if each.name in names else None
-        if source is not None and source.name == "COMMANDLINE":
-            raise QuorumError(f"{'/'.join([*each.opts, *each.secondary_opts])} does not apply to {mode}; omit it")
+    """Raise QuorumError if the user gave one of these parameters, which do not apply to `mode`, such as "a run".
+
+    This is for those that the user counts on; see `idle_options`. One that only repeats its default is merely unused.
+    """
+    _report_idle(ctx, mode, names, is_counted_on=True)
+
+
+def ignore_options(ctx: typer.Context, mode: str, *names: str) -> None:
+    """Name those of these parameters that the user gave as unused, because they do not apply to `mode`."""
+    _report_idle(ctx, mode, names, is_counted_on=False)
+
+
+def _report_idle(ctx: typer.Context, mode: str, names: Container[str], *, is_counted_on: bool) -> None:
+    from quorum.cli.printing import warn
+
+    # Several modes of one command may leave the same option idle.
+    named: set[str] = ctx.meta.setdefault(_NAMED_AS_UNUSED, set())
+    idle = []
+    for parameter in ctx.command.params:
+        name = parameter.name or ""
+        source = ctx.get_parameter_source(name) if name in names else None
+        if source is None or source.name != "COMMANDLINE":
+            continue
+        is_default = name in ctx.params and ctx.params[name] == parameter.default
+        is_refused = is_counted_on and not is_default
+        if is_refused or name not in named:
+            named.add(name)
+            spelling = "/".join([*parameter.opts, *parameter.secondary_opts])
+            idle.append(IdleOption(spelling, f"does not apply to {mode}", is_refused))
+    if idle:
+        warn(*unused_notes(idle))
 
 
 def pairs(option: str, texts: Iterable[str] | None, example: str, value: str = ".+") -> dict[str, str]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.log_search import KAFKA, answering, is_cluster, known_clusters, live_logs, log_of, named_log, open_log
-from quorum.cli.options import SERVE_PORT, refuse_options
+from quorum.cli.options import SERVE_PORT, ignore_options, refuse_options
 from quorum.cli.printing import say, tell
 from quorum.runtime.garbage_collection import freeze, gc_paused
 from quorum.runtime.job_records import Serving, send
@@ -85,7 +85,7 @@ def serve(
     if live:
         refuse_options(ctx, "--live", "log")
     elif not (workspace or named_log()):
-        refuse_options(ctx, "a server without live books", "history")
+        ignore_options(ctx, "a server without live books", "history")
     only = "" if runs else book  # with runs, it names the book of a lake
     event_log, embedded = (open_log(KAFKA), []) if live else _logs_to_follow(only, workspace)
     sources = ServedBooks(folders, event_log, history * 3_600, workspace, only, embedded)

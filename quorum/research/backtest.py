@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from quorum.books.files import build_book, parse_settings
+from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.files.overwriting import overwriting
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
@@ -142,9 +143,10 @@ def backtest(
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
     given = _Given(bars, _followed(signal, weights), series or {}, known_at, _stated(prices))
     with keyword_hints(changes):
-        data, path, archive, caveats, naming, _ = _prepared(book, rule, params, changes, archive, given, out)
+        data, path, archive, caveats, naming, _, unused = _prepared(book, rule, params, changes, archive, given, out)
         data = with_allowed(data, allow)
         built = build_book(data, path)
+    _warn(unused)
     sources = _in_zone(sources_of(built, path, archive, start, end, verdicts, cassette), naming)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
     report = bars is None if report is None else report
@@ -243,8 +245,8 @@ def sweep(
         book = None
     matrix = read_choosing(validation, rank_by)
     varied, alternatives = read_vary(vary) if vary or validation is None else ({}, {})
-    if both := sorted(varied.keys() & {*paths_in(changes), *paths_in({"strategy.with": params})}):
-        raise BookError(f"{both[0]} would have no effect, because the sweep varies that setting; omit it")
+    overruled = sorted(varied.keys() & {*paths_in(changes), *paths_in({"strategy.with": params})})
+    _warn(unused_notes([IdleOption(path, "is a setting that the sweep varies") for path in overruled]))
     settings = settings_of(varied)
     followed = _followed(signal, weights)
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
@@ -252,9 +254,10 @@ def sweep(
         changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
     given = _Given(bars, followed, series or {}, known_at, _stated(prices))
     with keyword_hints(changes):
-        data, path, archive, caveats, naming, own = _prepared(book, rule, params, changes, archive, given, out)
+        data, path, archive, caveats, naming, own, unused = _prepared(book, rule, params, changes, archive, given, out)
         data = in_sweep(with_allowed(data, allow), varied)
         built = build_book(data, path)
+    _warn(unused)
     sources = _in_zone(sources_of(built, path, archive, start, end, verdicts, cassette), naming)
     folder = _folder(f"{built.name}-sweep", built, sources, varied, matrix) if out is None else Path(out)
 
@@ -309,6 +312,8 @@ class _Prepared(NamedTuple):
     naming: Naming | None
     own_caveats: Mapping[str, list[Caveat]]
     """Those of the caveats that could refuse only one signal or table of weights, by its suffix."""
+    unused: list[str]
+    """A sentence for each argument that has no effect."""
 
 
 def _followed(signal: object, weights: object) -> list[tuple[str, dict[str, object]]]:
@@ -327,9 +332,13 @@ def _prepared(
     """Save any frames. Return what to replay."""
     if hasattr(book, "shape"):  # other libraries take the prices first
         raise BookError("the first argument is a book, not prices; pass them by name: bars=FRAME, signal=COLUMN")
-    if given.bars is None and not (given.followed or given.series or given.known_at):
+    unused: list[str] = []
+    if given.bars is None and not (given.followed or given.series):
+        # A function might date its values otherwise than the caller has said.
+        idle = IdleOption("known_at", "is only for a call with `bars`", is_counted_on=callable(rule))
+        unused = unused_notes([idle] if given.known_at else [], BookError)
         settings, path = changed_settings(book, rule, params, changes, archive)
-        return _Prepared(_with_prices(settings, given.prices), path, archive, None, None, {})
+        return _Prepared(_with_prices(settings, given.prices), path, archive, None, None, {}, unused)
     if given.bars is None or archive is not None:
         raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
     if len(given.followed) + (rule is not None) > 1:
@@ -356,13 +365,13 @@ def _prepared(
     if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     elif given.known_at and not (given.followed or given.series):
-        raise BookError("known_at dates signals, weights, series or functions, and this call has none; omit it")
+        unused = unused_notes([IdleOption("known_at", "is only for signals, weights, series and functions of frames")])
     archive = frames.saved() if out is None else kept_beside(frames.saved(), Path(out))
     settings, path = changed_settings(frames.book, rule, params, changes, archive)
     if frames.has_suspects:
         frames.note_suspects_read(build_book(settings, path), frames.saved())
     settings = _with_prices(settings, given.prices)
-    return _Prepared(settings, path, archive, tuple(frames.caveats), frames.naming(), own_caveats)
+    return _Prepared(settings, path, archive, tuple(frames.caveats), frames.naming(), own_caveats, unused)
 
 
 def _stated(prices: object) -> str:

@@ -1,5 +1,7 @@
 """An entry of `instruments` changes only that instrument, at every door, under any name that a result shows."""
 
+from functools import partial
+
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -7,6 +9,7 @@ import yaml
 
 import quorum
 from quorum.books.files import load_book
+from quorum.research.backtest import CaveatWarning
 from quorum.research.gym.env import task_of
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
@@ -67,11 +70,11 @@ def test_set_corrects_one_instrument(change, tmp_path):
     assert lots(load_book(file, [change])) == lots(load_book(file)) | {"BRK.B@file": 5}
 
 
-def test_the_gym_corrects_by_symbol_and_refuses_what_its_policy_replaces():
+def test_the_gym_corrects_by_symbol_and_names_what_its_policy_replaces():
     period = {"book": EXAMPLES / "btc.yaml", "end": "2024-01-02"}
 
     assert list(lots(task_of(**period, instruments=[{"id": "BTC", "lot_size": 1}]).book).values()) == [1]
-    with pytest.raises(BookError, match=r"consensus\.agree has no effect"):
+    with pytest.warns(CaveatWarning, match=r"consensus\.agree is unused"):
         task_of(**period, consensus={"agree": 1})
 
 
@@ -122,7 +125,6 @@ def test_set_of_a_section_keeps_its_other_settings():
     [
         ({"rule": "sma_cross", "strategy": {"rule": "ema_cross"}}, "would replace `rule`"),
         ({"rule": "sma_cross", "params": {"fast": 5}, "strategy.with.fast": 6}, "is also in `params`"),
-        ({"rule": "sma_cross", "known_at": "label"}, "this call has none"),
     ],
 )
 def test_a_keyword_that_another_would_override_is_refused(arguments, reason):
@@ -130,7 +132,20 @@ def test_a_keyword_that_another_would_override_is_refused(arguments, reason):
         quorum.backtest(bars=bars(1), **arguments)
 
 
-@pytest.mark.parametrize("fixed", [{"params": {"fast": 5}}, {"risk": {"order_pct": 5}}])
-def test_a_sweep_refuses_a_value_for_what_it_varies(fixed):
-    with pytest.raises(BookError, match="the sweep varies that setting"):
-        quorum.sweep(vary={"fast": [2, 3], "risk.order_pct": [1, 2]}, bars=bars(1), rule="sma_cross", **fixed)
+@pytest.mark.parametrize("fixed", [{"params": {"fast.period": 5}}, {"risk": {"order_pct": 5}}])
+def test_a_sweep_names_a_value_for_what_it_varies_as_unused(fixed):
+    sweep = partial(
+        quorum.sweep, vary={"fast.period": [2, 3], "risk.order_pct": [10, 20]}, bars=bars(1), rule="ema_cross"
+    )
+    with pytest.warns(CaveatWarning) as warned:
+        swept = sweep(workers=1, **fixed)
+
+    assert sum(" is unused" in str(each.message) for each in warned) == 1
+    assert swept.results.to_pylist() == sweep(workers=1).results.to_pylist()
+
+
+def test_known_at_is_named_as_unused_by_a_call_without_frames_to_date():
+    with pytest.warns(CaveatWarning) as warned:
+        quorum.backtest(bars=bars(1), known_at="label")
+
+    assert sum("known_at is unused" in str(each.message) for each in warned) == 1

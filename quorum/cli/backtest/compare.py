@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, LakeBook, refuse_options
+from quorum.cli.options import AsJson, LakeBook, ignore_options, refuse_options
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import print_caveats, print_json, print_table, say, tell
 from quorum.runtime.garbage_collection import gc_paused
@@ -67,7 +67,8 @@ def compare(
     from quorum.lake.reading.source import open_source, open_sources
 
     if benchmark is not None:
-        refuse_options(ctx, "a benchmark", "other", "archive", "code", "html", "force")
+        refuse_options(ctx, "a benchmark", "other")
+        ignore_options(ctx, "a benchmark", "archive", "code", "html", "force")
         with open_source(run, book) as opened:
             _compare_with_benchmark(opened.folder, benchmark, as_json)
     elif other is None:
@@ -76,7 +77,7 @@ def compare(
                 tell(session.sentence)
             _compare_with_backtest(folder, archive, code or [], html, as_json)
     else:
-        refuse_options(ctx, "two runs", "archive", "code", "html", "force")
+        ignore_options(ctx, "two runs", "archive", "code", "html", "force")
         with open_sources([run, other], book) as (a, b):
             _compare_runs(a, b, f"A: {run}\nB: {other}", as_json)
 

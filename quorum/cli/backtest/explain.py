@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.backtest.compare import print_comparison_table
-from quorum.cli.options import AsJson, LakeBook, refuse_options
+from quorum.cli.options import AsJson, LakeBook, ignore_options, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError, QuorumError
@@ -89,21 +89,26 @@ def explain(
     is_live = is_run and not (folder / REPLAYED).is_file()
     if session or (is_live and voters):
         mode = "a live session, whose fills no replay can change"
-        refuse_options(ctx, mode, "orders", "code", "archive", "workers", "keep")
+        refuse_options(ctx, mode, "orders")
+        ignore_options(ctx, mode, "code", "archive", "workers", "keep")
+        code = None
+        archive = None
     if orders:
-        refuse_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
+        ignore_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
         _print_orders(folder, orders, silent or [], archive, as_json)
         return
     if silent:
         raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
     choice = read_choice(folder)
     if not is_run:
-        refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters", "frictions", "code", "archive")
+        ignore_options(ctx, "a sweep, which keeps no logs", "by", "voters", "frictions", "code", "archive")
+        by = None
+        voters = False
     if not voters:
-        refuse_options(ctx, "an explanation without --voters", "workers", "keep")
+        ignore_options(ctx, "an explanation without --voters", "workers", "keep")
     frictions = frictions and is_run and not by
     if not frictions:
-        refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
+        ignore_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
     significance = choice.significance(other_trials)
     keys = _tables(by or [])
     earned = _earnings(folder, archive, workers, keep, is_live=is_live) if voters else None

@@ -6,7 +6,7 @@ from pathlib import Path
 from loky import cpu_count
 
 from quorum.cli.model_spending import confirm_estimates
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept, warn
 from quorum.connectors.models.running_costs import unbudgeted
 from quorum.display.formats import measured, short_labels
 from quorum.replay.process_pool import LocalPool, Pool
@@ -37,7 +37,7 @@ def run_matrix(
 
     Exits with code 1 if a backtest failed.
     """
-    plan = load_plan(matrix, overrides)
+    plan = load_plan(matrix, overrides, warn)
     folds = folds_of(plan)
     folder = out or Path("runs") / f"{matrix.stem}-experiment"
     cassette = matrix.parent / plan.matrix.cassette if plan.matrix.cassette else folder / "cassette"

@@ -18,6 +18,7 @@ from quorum.cli.options import (
     Start,
     Verdicts,
     Yes,
+    ignore_options,
     refuse_options,
 )
 from quorum.cli.overwriting import Force, users_word
@@ -32,7 +33,9 @@ if TYPE_CHECKING:
     from quorum.replay.settings import BacktestOptions
     from quorum.schemas.book.book import Book
 
-_OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine", "yes")
+_INPUTS_OF_A_BOOK = ("start", "end", "verdicts", "cassette", "engine")
+_MANNER_OF_A_BOOK = ("speed", "report", "log", "yes")
+"""The options of a book's backtest that change no figure."""
 _OUT = typer.Option(
     help="Folder for the results. The default is runs/BOOK, extended by any --set changes, and is"
     " replaced each time. A repeated RUN is saved only if you give this option."
@@ -112,13 +115,15 @@ def replay(
 
     ctx.with_resource(users_word(force=force, named=out))
     if row:
-        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "without", "added", "rule", "name")
+        refuse_options(ctx, "a row of a sweep", *_INPUTS_OF_A_BOOK, "overrides", "without", "added", "rule")
+        ignore_options(ctx, "a row of a sweep", *_MANNER_OF_A_BOOK, "name")
         _replay_row(Path(source), row, archive, out, as_json, allow=allow or [])
         return
     if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
         from quorum.cli.backtest.whatif import open_original, what_if
 
-        refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
+        refuse_options(ctx, "a run, which is repeated as it was made", *_INPUTS_OF_A_BOOK)
+        ignore_options(ctx, "a run, which is repeated as it was made", *_MANNER_OF_A_BOOK)
         with open_original(source, name, archive, allow or []) as original:
             what_if(
                 original,
@@ -131,8 +136,11 @@ def replay(
                 allow=allow or [],
             )
         return
-    refuse_options(ctx, "the file of a book", "name")
+    ignore_options(ctx, "the file of a book", "name")
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
+    if engine != "local" and log != "full":
+        ignore_options(ctx, f"--engine {engine}, which writes the full log", "log")
+        log = "full"
     with gc_paused(is_lasting=True):
         from quorum.books.files import build_book, cassette_of, read_settings, run_folder
         from quorum.cli.backtest.replay_summary import run_replay
@@ -179,8 +187,6 @@ def _replay_row(
 
 def _check_engine(engine: str, settings: BacktestOptions) -> None:
     """Raise BookError if an option does not apply to this engine."""
-    if engine != "local" and settings.log != "full":
-        raise BookError(f"--engine {engine} writes the full log; omit --log {settings.log}")
     if engine == "kafka" and settings.cassette is not None:
         raise BookError(
             "--engine kafka asks no models; use `quorum models record`, then pass the cassette as --verdicts"
@@ -257,7 +263,9 @@ def audit(
     from quorum.runs.rundir import open_run
 
     if is_lake(run):
-        refuse_options(ctx, "a lake, whose journal has the market data", "archive", "archive_changed")
+        ignore_options(ctx, "a lake, whose journal has the market data", "archive", "archive_changed")
+        archive = None
+        archive_changed = False
     place = None if archive is None else place_of(archive)
     with open_source(run, book, measured=False) as (folder, session):
         root = open_run(folder).root

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.books.overrides import check_not_varied, variations
+from quorum.books.overrides import overruled_by_sweep, variations
 from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.overwriting import Force, users_word
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept, warn
 from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -104,7 +104,7 @@ def sweep(
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
     varied = variations(vary)
-    check_not_varied(overrides, varied)
+    warn(*overruled_by_sweep(overrides, varied))
     data = in_sweep(data, varied)
     settings = settings_of(varied)
     sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.log_search import live_logs
-from quorum.cli.options import AsJson, LakeBook, Overrides, refuse_options
+from quorum.cli.options import AsJson, LakeBook, Overrides, ignore_options, refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
 from quorum.runs.time_span import parse_span
@@ -77,22 +77,27 @@ def why(
     from quorum.lake.reading.source import is_lake, open_source
 
     if not is_lake(source or target):
-        refuse_options(ctx, "anything but a session in a lake", "book")
+        ignore_options(ctx, "anything but a session in a lake", "book")
+        book = ""
     if source or lake or live or (_LIKE_AN_ID.fullmatch(target) and not Path(target).exists()):
-        refuse_options(ctx, "an id", "at", "since", "each", "overrides", *([] if live else ["log"]))
+        refuse_options(ctx, "an id", "overrides", *([] if live else ["log"]))
+        ignore_options(ctx, "an id", "at", "since", "each")
         if source:
             _refuse_arena(Path(source), target)
         run = ctx.with_resource(open_source(source, book, measured=False)).folder if source else None
         _explain_id(ctx, target, *_place(run, lake, live, cassette, archive), run, as_json)
         return
-    from quorum.cli.backtest.why_not import answer, is_live_book
+    from quorum.cli.backtest.why_not import answer, is_book_file, is_live_book
     from quorum.reports.explain.text import why_not_lines
 
-    refuse_options(ctx, "a book", "cassette")
+    ignore_options(ctx, "a book", "cassette")
     if not is_live_book(target):
         refuse_options(ctx, "anything but a live book", "log")
     if is_lake(target):
         target = str(ctx.with_resource(open_source(target, book)).folder)
+    if not is_book_file(target):
+        refuse_options(ctx, "a run or a live book, which has its own settings", "overrides")
+        ignore_options(ctx, "a run or a live book, which has its own data", "archive")
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)
     _write(found, as_json, why_not_lines(found))
 
@@ -128,12 +133,12 @@ def _explain_id(
 
     event = event_to_explain(place, prefix) if run else None
     if run and isinstance(event, OrderRequested):
-        refuse_options(ctx, "an order", "cassette", "archive")
+        ignore_options(ctx, "an order", "cassette", "archive")
         evidence = explain(run, event.id)
         _write(evidence, as_json, order_lines(evidence))
         return
     if isinstance(event, ConsensusReached):
-        refuse_options(ctx, "a vote", "cassette", "archive")
+        ignore_options(ctx, "a vote", "cassette", "archive")
         vote = why_vote(place, event)
         _write(vote, as_json, vote_lines(vote))
         return

@@ -15,6 +15,12 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 
 
+def is_book_file(book: str) -> bool:
+    """Return whether an argument names a BOOK.yaml, and not a run or a live book."""
+    path = Path(book)
+    return bool(path.suffix) and not path.is_dir()
+
+
 def is_live_book(book: str) -> bool:
     """Return whether the argument is a live book's name, and neither a run nor a file."""
     path = Path(book)
@@ -30,12 +36,8 @@ def answer(
     trade, and not just the nearest miss for each reason. Raises QuorumError.
     """
     path = Path(book)
-    is_file = bool(path.suffix) and not path.is_dir()
+    is_file = is_book_file(book)
     is_live = is_live_book(book)
-    if (archive or overrides) and not is_file:
-        raise BookError(
-            "--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings, so omit them"
-        )
     if is_live:
         timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
     else:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from quorum.cli.book.trusting import trusting
-from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
+from quorum.cli.options import MODEL_FORMS, Overrides, ignore_options, refuse_options
 from quorum.cli.overwriting import users_word
 from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import say, tell
@@ -148,7 +148,7 @@ def new(
     if book.name in FOLDERS:
         from quorum.cli.book.examples import write_bundled
 
-        refuse_options(ctx, f"`quorum new {book.name}`", *ctx.params.keys() - {"book"})
+        ignore_options(ctx, f"`quorum new {book.name}`", *ctx.params.keys() - {"book"})
         ctx.with_resource(trusting(write_bundled(book)))
         return
 
@@ -163,7 +163,7 @@ def new(
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
 
-        refuse_options(ctx, "a strategy file", *ctx.params.keys() - {"book", "rule", "force"})
+        ignore_options(ctx, "a strategy file", *ctx.params.keys() - {"book", "rule", "force"})
         write_strategy(book, rule or "rsi_reversion")
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
@@ -180,16 +180,18 @@ def new(
 
         request = TickerOptions(ticker, called, model or [], news or [], start, end)
         if model:
-            refuse_options(ctx, "--ticker with --model", "mode", "rule", "full", "overrides")
+            refuse_options(ctx, "--ticker with --model", "mode", "rule", "overrides")
+            ignore_options(ctx, "--ticker with --model", "full")
             write_ticker_book(book, name, request, force=force)
             return
-        refuse_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
+        ignore_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
         archive, instrument = download_only_prices(book, name, request, force=force)
     else:
-        refuse_options(ctx, "a book without --ticker", "model", "end", "news", "called")
+        refuse_options(ctx, "a book without --ticker", "model", "end")
+        ignore_options(ctx, "a book without --ticker", "news", "called")
     if like:
-        refuse_options(ctx, "--like", "instrument", "mode", "rule", "archive", "full")
-        _write_like(book, name, like, overrides or [], force=force)
+        refuse_options(ctx, "--like", "instrument", "mode", "rule", "archive")
+        _write_like(ctx, book, name, like, overrides or [], force=force)
         return
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [], str(assignments(overrides or []).get("currency", "")))
@@ -209,17 +211,19 @@ def new(
 def _write_successor(ctx: typer.Context, book: Path, name: str, choice: Choice) -> None:
     given = ctx.params
     own = {"book", "start", "model", "shadow", "venue", "hold", "cash", "overrides", "force"}
-    refuse_options(ctx, "--from FOLDER", *given.keys() - own)
+    refuse_options(ctx, "--from FOLDER", *given.keys() - own - {"full"})
+    ignore_options(ctx, "--from FOLDER", "full")
     require_installed("live", {})
     from quorum.cli.book.successor import write_successor
 
     write_successor(book, name, Path(given["start"]), choice, given["overrides"] or [], force=given["force"])
 
 
-def _write_like(book: Path, name: str, like: Path, overrides: list[str], *, force: bool) -> None:
+def _write_like(ctx: typer.Context, book: Path, name: str, like: Path, overrides: list[str], *, force: bool) -> None:
     from quorum.books.copying import copied, require_data, settings_like
     from quorum.books.overrides import assignments
 
+    ignore_options(ctx, "--like", "full")
     if like.is_dir() and "archive" not in assignments(overrides):
         require_data(like)
     _write_changed(book, copied(settings_like(like, book.parent), name), overrides, force=force)

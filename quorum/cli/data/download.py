@@ -11,6 +11,7 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, warn
+from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError, FeedError
 
@@ -112,15 +113,14 @@ def download(
     until_ns = parse_time(until)
     settled_ns = (now_ns // NS_PER_MIN - SETTLED_MIN) * NS_PER_MIN
     exchange = _source(what, exchange)
-    for option, is_unused in {
-        "--name": name and exchange != "gdelt",
-        "--timeframe": timeframe and what in SOURCES,
-        "--instrument": instrument and what == "series",
-    }.items():
-        if is_unused:
-            raise ArchiveError(f"{option} has no effect on {what} from {exchange}; remove it")
-    if define and what not in ("ohlcv", "trades"):
-        raise ArchiveError("--define has no effect here: it is for prices; remove it")
+    why = f"does not apply to {what} from {exchange}"
+    is_given_and_idle = {
+        IdleOption("--name", why): name and exchange != "gdelt",
+        IdleOption("--timeframe", why): timeframe and what != "ohlcv",
+        IdleOption("--instrument", why, is_counted_on=True): instrument and what == "series",
+        IdleOption("--define", why, is_counted_on=what not in SOURCES): define and what not in ("ohlcv", "trades"),
+    }
+    warn(*unused_notes([option for option, is_idle in is_given_and_idle.items() if is_idle], ArchiveError))
     if what in SOURCES:
         span_ns = (since_ns or 0, min(until_ns or settled_ns, settled_ns))
         _download_published(

@@ -14,7 +14,7 @@ import typer
 
 from quorum.cli.data.check import describe_gaps, mixed_lengths
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
-from quorum.cli.options import Yes, pairs
+from quorum.cli.options import Yes, ignore_options, pairs, refuse_options
 from quorum.cli.printing import interruptible, print_table, say, tell, warn
 from quorum.display import formats
 from quorum.runs.time_span import parse_time
@@ -74,9 +74,11 @@ ClockSkew = Annotated[
         " estimates that from the data."
     ),
 ]
+_OF_DOCUMENTS = {"paths", "into", "key", "source", "known_at", "embeddings", "check", "yes"}
 
 
 def import_(
+    ctx: typer.Context,
     paths: Paths,
     into: Annotated[Path, typer.Option(help="Folder of the archive. It is created if necessary.")] = Path("archive"),
     instrument: InstrumentId = "",
@@ -154,8 +156,8 @@ def import_(
 
     A new version of a file replaces only the period that it covers, and earlier rows before and after it stay. Empty
     files are skipped. All files in one command should come from the same source. Nothing is written if a file is
-    unreadable, would lose too many rows, would mix symbols or scales of prices, or if you give an option that has no
-    effect.
+    unreadable, would lose too many rows, would mix symbols or scales of prices, or if an option contradicts the files.
+    An option that they do not need is named as unused.
     """
     from quorum.importers.files.settings import ImportSettings, parse_interval
 
@@ -185,11 +187,11 @@ def import_(
     if has_kind and str(paths[0]) == "documents":
         from quorum.cli.data.documents import import_documents
 
-        if as_json or settings != ImportSettings(kind=settings.kind, key=key, source=source):
-            raise ArchiveError("documents take only --into, --key, --source, --known-at, --embeddings and --check")
+        refuse_options(ctx, "documents", "instrument", "symbol", "maps", "tz", "delay_ms", "start", "end")
+        ignore_options(ctx, "documents", *ctx.params.keys() - _OF_DOCUMENTS)
         return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check, yes=yes)
-    if known_at or embeddings:
-        raise ArchiveError("--known-at and --embeddings are for documents; write `quorum import documents FILE`")
+    refuse_options(ctx, "anything but `quorum import documents FILE`", "known_at")
+    ignore_options(ctx, "anything but `quorum import documents FILE`", "embeddings")
     return _asking(partial(import_and_report, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
 
 
@@ -218,7 +220,7 @@ def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *
 
     reports: list[ImportReport] = []
     with interruptible("files reported above are completely imported"), _progress(files) as progress:
-        for report in import_files(files, into, settings, dry=dry, progress=progress):
+        for report in import_files(files, into, settings, dry=dry, progress=progress, warn=warn):
             reports.append(report)
             findings = findings_in_words(report.kind, report.losses, report.widened)
             send(_record_of(report, findings))

@@ -13,7 +13,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import refuse_options
+from quorum.cli.options import ignore_options, refuse_options
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import fail, print_columns, say
 from quorum.display.choices import one_of
@@ -59,7 +59,8 @@ def schema(
         with users_word(force=force):
             _export(out, check=check)
         return
-    refuse_options(ctx, "a command without --out", "check", "force")
+    refuse_options(ctx, "a command without --out", "check")
+    ignore_options(ctx, "a command without --out", "force")
     if validate is not None:
         _validate(validate)
     elif event:

@@ -12,7 +12,17 @@ from quorum.agents import valuation
 from quorum.cli.live.options import AcceptEdits
 from quorum.cli.live_connection import command_of, running_book, running_desk, send
 from quorum.cli.log_search import log_of
-from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
+from quorum.cli.options import (
+    BookName,
+    Operator,
+    Overrides,
+    Reason,
+    Wait,
+    Yes,
+    book_name,
+    ignore_options,
+    refuse_options,
+)
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import confirm, say, tell
 from quorum.display.output import data_output
@@ -73,7 +83,7 @@ def apply(
     from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, loaded_registry
 
     if dry_run:
-        refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "accept_edits", "wait_s")
+        ignore_options(ctx, "--dry-run", "reason", "operator", "yes", "accept_edits", "wait_s")
     books = [load_live_book(file, overrides) for file in files]
     event_log, *others = {each.address: each for each in (log_of(book.name) for book in books)}.values()
     if others:

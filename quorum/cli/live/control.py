@@ -18,6 +18,7 @@ from quorum.cli.options import (
     Wait,
     Yes,
     book_name,
+    ignore_options,
     is_path,
     refuse_options,
 )
@@ -339,8 +340,10 @@ def learn(
         seq = send(command_of("review", book, operator), wait_s)
         lessons.print_review(book, seq)
     elif Path(book).is_dir():
-        refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s", "log")
+        refuse_options(ctx, "a run", *of_backtest, "log")
+        ignore_options(ctx, "a run", "operator", "wait_s")
         lessons.print_search(lessons.of_run(Path(book)))
     else:
-        refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s", "log")
+        refuse_options(ctx, "a BOOK.yaml", "log")
+        ignore_options(ctx, "a BOOK.yaml", "operator", "wait_s")
         lessons.print_search(lessons.of_backtest(Path(book), overrides, archive, start, end))

@@ -28,7 +28,7 @@ from quorum.cli.live.options import (
 )
 from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
 from quorum.cli.log_search import is_kafka_chosen
-from quorum.cli.options import Overrides, Yes, refuse_options
+from quorum.cli.options import Overrides, Yes, ignore_options, refuse_options
 from quorum.cli.prerequisites import models_of_books, require_installed
 from quorum.cli.printing import say
 from quorum.cli.venue.options import CannotWithdraw, Confirm
@@ -63,7 +63,6 @@ Feeds = Annotated[
         metavar="FEEDS.yaml|implied",
     ),
 ]
-_ONLY_ON_KAFKA = ("name", "metrics_host", "start", "every_s", "executor", "processes")
 
 
 def live(
@@ -123,7 +122,7 @@ def live(
 
     files = [load_live_book(path, overrides) for path in books]
     if executor != "all" or not any(book.accounts for book in files):
-        refuse_options(ctx, "a session that trades no account", "confirm", "cannot_withdraw")
+        ignore_options(ctx, "a session that trades no account", "confirm", "cannot_withdraw")
     feeds_file = Path(feeds) if feeds and feeds != "implied" else None
     if not is_kafka_chosen():
         options = feeds_file, warm_up, alerts, lake, yes, port, metrics_port, url, confirm, cannot_withdraw
@@ -165,11 +164,12 @@ def live(
 def _check_options(ctx: typer.Context) -> None:
     """Raise QuorumError if the options do not fit the log, before any book is loaded."""
     if not is_kafka_chosen():
-        refuse_options(ctx, "a book without Kafka", *_ONLY_ON_KAFKA)
+        refuse_options(ctx, "a book without Kafka", "start", "executor")
+        ignore_options(ctx, "a book without Kafka", "name", "metrics_host", "every_s", "processes")
         if len(ctx.params["books"]) > 1:
             raise QuorumError("without Kafka, each book needs a `quorum live` of its own; name one, or add --kafka")
     if not ctx.params["lake"]:
-        refuse_options(ctx, "a session without --lake", "every_s")
+        ignore_options(ctx, "a session without --lake", "every_s")
 
 
 def _add_executors(process: KafkaProcess, starts: Sequence[changes.Start], options: AccountOptions) -> None:

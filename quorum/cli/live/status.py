@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.log_search import live_logs
-from quorum.cli.options import refuse_options
+from quorum.cli.options import ignore_options
 from quorum.cli.printing import print_json, say
 from quorum.schemas.errors import KafkaError
 
@@ -52,7 +52,7 @@ def status(
     from quorum.streams.ops.status import status_json
 
     if once or as_json:
-        refuse_options(ctx, "a status that is printed once", "every")
+        ignore_options(ctx, "a status that is printed once", "every")
     console = Console()
     with ExitStack() as stack:
         logs = live_logs()

@@ -7,7 +7,7 @@ import typer
 from msgspec.structs import replace
 
 from quorum.cli.model_spending import confirm_estimates, print_estimate
-from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, Yes, amount, pairs, refuse_options
+from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, Yes, amount, ignore_options, pairs
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import (
     emphasize,
@@ -98,7 +98,7 @@ def arena(
         from quorum.cli.models.arena_folder import show_calls
 
         asking = "model", "prompt", "cutoff", "budget_usd", "estimate"
-        refuse_options(ctx, "--calls", *asking, "protocol", "overrides", "archive", "start", "end", "out", "cassette")
+        ignore_options(ctx, "--calls", *asking, "protocol", "overrides", "archive", "start", "end", "out", "cassette")
         show_calls(book, calls, as_json=as_json)
         return
 

@@ -10,7 +10,7 @@ import typer
 
 from quorum.cli.model_spending import caps_of, confirm_spending
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_candidates, print_version, print_versions
-from quorum.cli.options import AsJson, Overrides, Yes, is_path, refuse_options
+from quorum.cli.options import AsJson, Overrides, Yes, ignore_options, is_path, refuse_options
 from quorum.cli.printing import fail, print_columns, say
 from quorum.display.choices import one_of
 from quorum.display.output import dollars
@@ -59,17 +59,19 @@ def listed(
     if candidates:
         if which:
             raise QuorumError(f"--candidates already names the book; leave out {which}")
-        refuse_options(ctx, "--candidates", "overrides", "registry")
+        refuse_options(ctx, "--candidates", "overrides")
+        ignore_options(ctx, "--candidates", "registry")
         if is_path(candidates):
             refuse_options(ctx, "a run", "log")
         print_candidates(candidates, as_json=as_json)
         return
-    refuse_options(ctx, "a list without --candidates", "as_json", "log")
+    refuse_options(ctx, "a list without --candidates", "log")
+    ignore_options(ctx, "a list without --candidates", "as_json")
     if Path(which).suffix in (".yaml", ".yml", ".json") or Path(which).is_file():
-        refuse_options(ctx, "a book", "registry")
+        ignore_options(ctx, "a book", "registry")
         _print_models(inspect_book(Path(which), overrides))
         return
-    refuse_options(ctx, "registered versions", "overrides")
+    ignore_options(ctx, "registered versions", "overrides")
     if which:
         print_version(registry, which)
     else:

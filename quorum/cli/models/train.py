@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY
-from quorum.cli.options import Archive, End, Overrides, Start, pairs, refuse_options
+from quorum.cli.options import Archive, End, Overrides, Start, ignore_options, pairs, refuse_options
 from quorum.cli.printing import fail, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
 from quorum.runs.time_span import parse_span, parse_time
@@ -249,7 +249,7 @@ def lora(
         )
         _retrain(version, registry, data, out, take, hardware)
         return
-    refuse_options(ctx, "--base", "registry")
+    ignore_options(ctx, "--base", "registry")
     if not 0 < learning_rate <= 1:
         raise BookError(f"--learning-rate {learning_rate} must be above 0 and at most 1; try 0.0005")
     settings = LoraSettings(

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import refuse_options
+from quorum.cli.options import ignore_options, refuse_options
 from quorum.cli.printing import confirm, fail, print_json, say
 
 USER = typer.Option(
@@ -61,19 +61,22 @@ def acl(
     users = users_of(user or [])
     kafka = cluster()
     if print_topics:
-        refuse_options(ctx, "--print-topics", "apply", "yes", "user", "table", "as_commands")
+        refuse_options(ctx, "--print-topics", "apply")
+        ignore_options(ctx, "--print-topics", "yes", "user", "table", "as_commands")
         if as_json:
             print_json({"topics": to_builtins(plan_all_topics(kafka))})
         else:
             say(*creation_commands(plan_all_topics(kafka)))
         return
-    refuse_options(ctx, "a call without --print-topics", "as_json")
+    ignore_options(ctx, "a call without --print-topics", "as_json")
     if table or as_commands:
-        refuse_options(ctx, "--table" if table else "--print", "apply", "yes", *(["user"] if table else []))
+        mode = "--table" if table else "--print"
+        refuse_options(ctx, mode, "apply")
+        ignore_options(ctx, mode, "yes", *(["user"] if table else []))
         say(*(table_lines() if table else command_lines(rules(kafka, users))))
         return
     if not apply:
-        refuse_options(ctx, "a check without --apply", "yes")
+        ignore_options(ctx, "a check without --apply", "yes")
     brokers = Cluster(kafka)
     topics = [kafka.name(topic.name) for topic in brokers.topics_to_create(brokers.partition_counts())]
     found = compare(kafka, users)

@@ -9,7 +9,7 @@ from typing import Annotated, get_args
 
 import typer
 
-from quorum.cli.options import refuse_options
+from quorum.cli.options import ignore_options, refuse_options
 from quorum.cli.printing import fail, print_table, say
 from quorum.display.choices import one_of
 from quorum.schemas.errors import FileAccess, QuorumError
@@ -52,13 +52,14 @@ def alerts(
       quorum ops alerts alerts.yaml --test --channel team
     """
     if pair:
-        refuse_options(ctx, "--pair", "book", "test", "channel")
+        refuse_options(ctx, "--pair", "test")
+        ignore_options(ctx, "--pair", "book", "channel")
         _pair(path)
     elif test:
-        refuse_options(ctx, "--test", "book")
+        ignore_options(ctx, "--test", "book")
         _send_test(path, channel)
     else:
-        refuse_options(ctx, "showing routes without --test", "channel")
+        ignore_options(ctx, "showing routes without --test", "channel")
         _show_routes(path, book)
 
 

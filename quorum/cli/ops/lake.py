@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import pairs, refuse_options
+from quorum.cli.options import ignore_options, pairs, refuse_options
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import fail, interruptible, say
 from quorum.runs.time_span import parse_time
@@ -274,7 +274,8 @@ def postgres(
         from quorum.runs.rundir import open_run
         from quorum.streams.workers.postgres.tables import project_run
 
-        refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
+        refuse_options(ctx, "run folders", "rebuild")
+        ignore_options(ctx, "run folders", "once", "allow_gaps")
         for run in runs:
             open_run(run)
         with connect(dsn) as connection:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.log_search import live_logs
-from quorum.cli.options import refuse_options
+from quorum.cli.options import ignore_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
 from quorum.schemas.errors import QuorumError
@@ -41,7 +41,7 @@ def letters(
     if not position:
         _list(newest, duplicates=duplicates)
         return
-    refuse_options(ctx, "one dead letter", "newest", "duplicates")
+    ignore_options(ctx, "one dead letter", "newest", "duplicates")
     if not re.match(r"[^/]+/\d+/\d+", position):
         raise QuorumError(f"{position!r} is not a position; write TOPIC/PARTITION/OFFSET, as in news/0/17")
     _show(position)

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.options import SERVE_URL, refuse_options
+from quorum.cli.options import SERVE_URL, ignore_options, refuse_options
 from quorum.schemas.errors import QuorumError
 
 VARIABLE = "QUORUM_TOKEN"
@@ -47,7 +47,7 @@ def mcp(
     if server != "orchestrator":
         refuse_options(ctx, f"the {server} server", "also", *(["trading"] if server == "analyst" else []))
     if not http:
-        refuse_options(ctx, "a server without --http", "port")
+        ignore_options(ctx, "a server without --http", "port")
     elif port is None:
         port = PORTS[server]
 

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import SERVE_URL, Operator, refuse_options
+from quorum.cli.options import SERVE_URL, Operator, ignore_options, refuse_options
 from quorum.cli.printing import say
 from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
@@ -56,7 +56,8 @@ def token(
       quorum ops token watchdog --revoke
     """
     if revoke:
-        refuse_options(ctx, "--revoke", "scope", "days", "sign_as", "link", "url", "read_only")
+        refuse_options(ctx, "--revoke", "scope", "link", "read_only")
+        ignore_options(ctx, "--revoke", "days", "sign_as", "url")
         _revoke(name)
     elif link:
         refuse_options(ctx, "--link", "days")
@@ -64,10 +65,11 @@ def token(
             raise QuorumError("--link takes either --read-only or --scope spend, and no other scope")
         _link(name, url, sign_as, read_only=read_only, may_spend=bool(scope))
     elif name:
-        refuse_options(ctx, "a token without --link", "url", "read_only")
+        refuse_options(ctx, "a token without --link", "read_only")
+        ignore_options(ctx, "a token without --link", "url")
         _issue(name, scope or [], days, sign_as)
     else:
-        refuse_options(ctx, "the list, which is printed without NAME", "scope", "days", "sign_as", "url", "read_only")
+        ignore_options(ctx, "the list, which is printed without NAME", "scope", "days", "sign_as", "url", "read_only")
         _list()
 
 

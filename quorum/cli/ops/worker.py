@@ -8,7 +8,7 @@ import typer
 
 from quorum.cli.live.options import Every, Lake, MetricsHost, MetricsPort, Name, Processes, Start
 from quorum.cli.live.real_executor import AccountOptions, execute
-from quorum.cli.options import Overrides, Yes, amount, refuse_options
+from quorum.cli.options import Overrides, Yes, amount, ignore_options, refuse_options
 from quorum.cli.printing import say, tell
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Url, VenueName
 from quorum.display.choices import one_of
@@ -30,6 +30,8 @@ _ONLY_FOR = {
     "overrides": ("sequencer", "desk", "strategy", "gateway", "executor", "feed"),
 }
 """Parameter to the roles that use it."""
+_TUNING = {"every_s", "yes", "processes"}
+"""The parameters that say only how a role works. Any other asks for work that no worker would then do."""
 WithComprehend = Annotated[
     bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
 ]
@@ -155,7 +157,9 @@ def check_options(ctx: typer.Context) -> None:
     given = ctx.params
     role = given["role"]
     subject = given["subject"]
-    refuse_options(ctx, f"the role {role}", *(name for name, roles in _ONLY_FOR.items() if role not in roles))
+    idle = {name for name, roles in _ONLY_FOR.items() if role not in roles}
+    refuse_options(ctx, f"the role {role}", *idle - _TUNING)
+    ignore_options(ctx, f"the role {role}", *idle & _TUNING)
     if subject and role in ("archiver", "bars", "sentiment"):
         raise QuorumError(f"unexpected argument {subject} for {role}; `quorum books apply BOOK.yaml` starts a book")
     if any(given[name] for name in _OF_AN_ACCOUNT) and not (subject and given["venue"]):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import AsJson, Overrides, amount, refuse_options
+from quorum.cli.options import AsJson, Overrides, amount, ignore_options
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 from quorum.display.output import printable
 from quorum.schemas.errors import QuorumError
@@ -58,7 +58,7 @@ def conformance(
     from quorum.testkit.conformance.stage import KafkaStage, stage_topics
 
     if run:
-        refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
+        ignore_options(ctx, "--run, which restarts the executor itself", "restart_command")
     read = load_book(book, overrides)
     settings = ConformanceSettings(
         price=amount("--price", price), quantity=amount("--quantity", quantity, may_be_zero=True), wait_s=wait

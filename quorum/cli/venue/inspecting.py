@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 import typer
 
 from quorum.cli.log_search import log_of
-from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.options import Overrides, ignore_options, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
@@ -70,13 +70,14 @@ def check(
     from quorum.streams.workers.executor.account_checks import check_account
 
     if missed_trades:
-        refuse_options(ctx, "--missed-trades", "reconcile", "cannot_withdraw")
+        refuse_options(ctx, "--missed-trades", "reconcile")
+        ignore_options(ctx, "--missed-trades", "cannot_withdraw")
         book, _, name, event_log = _running(ctx, which, venue, overrides)
         _book_missed(book, name, url, event_log, missed_trades, confirm)
         return
-    refuse_options(ctx, "a check without --missed-trades", "confirm")
+    ignore_options(ctx, "a check without --missed-trades", "confirm")
     if reconcile:
-        refuse_options(ctx, "--reconcile", "cannot_withdraw")
+        ignore_options(ctx, "--reconcile", "cannot_withdraw")
         _reconcile(ctx, which, venue, url, overrides)
         return
     refuse_options(ctx, "a check without --reconcile or --missed-trades", "log")

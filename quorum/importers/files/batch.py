@@ -61,7 +61,7 @@ class ImportBatch:
     clues: dict[str, Clues] = field(default_factory=dict)
     """All that the source tells about each instrument."""
     used: set[str] = field(default_factory=set)
-    """Fields of `ImportSettings` that the reader had a use for; see `check_used`."""
+    """Fields of `ImportSettings` that the reader had a use for, or found true; see `idle_options`."""
 
     @property
     def kind(self) -> str:

@@ -6,11 +6,12 @@ import pyarrow as pa
 from quorum.archive.import_report import CONFLICT, ImportReport
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.external_data import printable, utc
+from quorum.display.idle_options import unused_notes
 from quorum.importers.files.bar_ranges import MIXED_UP
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.origins import Origin, difference
 from quorum.importers.files.previous_imports import PreviousImports
-from quorum.importers.files.settings import ImportSettings, check_used
+from quorum.importers.files.settings import ImportSettings, idle_options
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.currencies import currency_of, is_coin, is_same_money
 from quorum.schemas.errors import ArchiveError
@@ -35,7 +36,8 @@ class Vetting:
         """Start without sources."""
         self._settings = settings
         self._previous = previous
-        self._used: set[str] | None = None
+        self._used: set[str] = set()
+        self._reports: list[ImportReport] = []
         self._named: dict[str, ImportReport] = {}
         """The first source of each instrument that names its symbol."""
         self._origins: dict[str, Origin] = {}
@@ -62,7 +64,8 @@ class Vetting:
                 )
         if report.kind in MARKET_KINDS and len(report.keys) == 1 and table.num_rows:
             self._check_origin(batch)
-        self._used = batch.used | (self._used or set())
+        self._used |= batch.used
+        self._reports.append(report)
         if report.kind == "bars" and table.num_rows:
             own = table.select(_COMPARED)
             for other, keys, closes in () if self._keys.isdisjoint(report.keys) else self._bars:
@@ -81,19 +84,20 @@ class Vetting:
         elif earlier and not self._settings.symbol and (how := difference(own, earlier, self._settings)):
             raise _mixed(batch.report, key, how, ANY_SYMBOL)
 
-    def finish(self) -> None:
-        """Run the checks that need all files.
+    def finish(self) -> list[str]:
+        """Run the checks that need all files, and return a sentence for each option that went unused.
 
-        Raises ArchiveError if an option went unused, or bars contradict archived ones.
+        Raises ArchiveError if the user counts on such an option, or bars contradict archived ones.
         """
-        if self._used is not None:
-            check_used(self._settings, self._used)
+        idle = idle_options(self._settings, self._used, self._reports) if self._reports else []
+        notes = unused_notes(idle, ArchiveError)
         staying = self._previous.bars_besides([report for report, _, _ in self._bars])
         for report, keys, own in self._bars:
             for earlier in staying:
                 if _are_comparable(report, earlier) and not keys.isdisjoint(earlier.keys):
                     for table in self._previous.tables(earlier):
                         _check_same(report, own, f"the archive's {earlier.source}", table.select(_COMPARED))
+        return notes
 
 
 def check_source(report: ImportReport, settings: ImportSettings) -> None:

@@ -92,12 +92,14 @@ def import_files(
     *,
     dry: bool = False,
     progress: Callable[[Path], Progress] = lambda _: lambda _: None,
+    warn: Callable[[str], None] = lambda _: None,
 ) -> Iterator[ImportReport]:
     """Import files into the archive at `root`, and yield a report for each of their sources as it is finished.
 
     All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
     file gets a report without rows. With `dry`, nothing is written. Raises ArchiveError, before anything is
     written, if a file is unreadable, `Vetting` refuses it, or its bars do not continue those of its earlier version.
+    `warn` gets a sentence for each option that went unused.
     """
     check_options(settings)
     for path in paths:
@@ -105,7 +107,7 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     parsed = _with_actions_assigned(_with_skews(paths, root, settings, progress), root, settings)
-    yield from _import(paths, parsed, root, settings, dry=dry)
+    yield from _import(paths, parsed, root, settings, warn, dry=dry)
 
 
 def _import(
@@ -113,6 +115,7 @@ def _import(
     parsed: Iterable[tuple[Path, list[ImportBatch], int]],
     root: Path,
     settings: ImportSettings,
+    warn: Callable[[str], None],
     *,
     dry: bool,
 ) -> Iterator[ImportReport]:
@@ -134,7 +137,8 @@ def _import(
         room -= sum(source.rows.get_total_buffer_size() for source in found)
         if room >= 0 or len(paths) == 1 or _are_nameless_actions(path, batches):
             held[path] = found
-    vetting.finish()
+    for note in vetting.finish():
+        warn(note)
     store = FolderStore(root)
     with nullcontext(read_catalog(store)) if dry or evidence.is_empty else changing_catalog(store) as catalog:
         definitions = evidence.enter(catalog)  # first, so that an interrupt leaves no prices without a definition

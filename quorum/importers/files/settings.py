@@ -1,13 +1,15 @@
 """Options of an import."""
 
 import re
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from typing import Literal
 
 import msgspec
 
+from quorum.archive.import_report import ImportReport
 from quorum.archive.local_times import split_zone
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.display.idle_options import IdleOption
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
@@ -32,6 +34,8 @@ _OPTIONAL = {
     "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
 }
 """Settings that only some files need, with their option and what it is for."""
+OTHER_ZONE = "other zone"
+"""Among the settings that a reader has used, the mark that the file's times are in another zone than `tz`."""
 
 
 class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,12 +132,34 @@ def check_options(settings: ImportSettings) -> None:
         raise ArchiveError("--time-format: %H ignores AM and PM; write %I for the hour")
 
 
-def check_used(settings: ImportSettings, used: Container[str]) -> None:
-    """Raise ArchiveError if an option was set, but no file's reader has used it."""
+def idle_options(settings: ImportSettings, used: Container[str], reports: Sequence[ImportReport]) -> list[IdleOption]:
+    """Return the options that were set, but that no file's reader has used, and that the files do not confirm."""
     default = ImportSettings(kind=settings.kind)
+    kinds = {report.kind for report in reports}
+    subjects = {base_of(key) for report in reports for key in report.keys}
+    is_confirmed = {
+        "instrument": subjects == {base_of(settings.instrument)},
+        "key": subjects == {base_of(settings.key)},
+        "symbol": subjects == set(map(base_of, settings.symbol.split(","))),
+    }
+
+    # Without these, rows would be stored under another name, be taken from other columns, or be known too early.
+    is_counted_on = {
+        "instrument": True,
+        "key": True,
+        "symbol": settings.symbol != "*",
+        "mapping": True,
+        "delay_ms": True,
+        "define": not kinds.isdisjoint(("funding", "actions")),
+        "interval_ns": "series" in kinds,
+        "time_is": "series" in kinds,
+        "tz": OTHER_ZONE in used,
+    }
+    idle = []
     for field, (option, purpose) in _OPTIONAL.items():
-        if field not in used and getattr(settings, field) != getattr(default, field):
-            raise ArchiveError(f"{option} has no effect here: it is for {purpose}; remove it")
+        if field not in used and getattr(settings, field) != getattr(default, field) and not is_confirmed.get(field):
+            idle.append(IdleOption(option, f"is only for {purpose}", is_counted_on.get(field, False)))
+    return idle
 
 
 def parse_interval(text: str) -> int:

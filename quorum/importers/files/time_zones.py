@@ -15,11 +15,12 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import TEXT_KINDS
+from quorum.archive.local_times import split_zone
 from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_names import CLOCK, ZONE, ZONES, plain
 from quorum.importers.files.column_types import is_text, mostly, sample, strings
-from quorum.importers.files.settings import ImportSettings, MissingOptionError
+from quorum.importers.files.settings import OTHER_ZONE, ImportSettings, MissingOptionError
 from quorum.importers.files.vendors import SERVER
 from quorum.importers.files.written_times import WrittenTimes, is_spelled, read_times
 from quorum.importers.files.zone_names import (
@@ -29,7 +30,9 @@ from quorum.importers.files.zone_names import (
     zones_named,
     zones_of_whole_file,
 )
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.zones import transitions
 
 ZONE_EXAMPLES = "UTC, America/New_York, Europe/Berlin or another"
 Inference = Callable[[Ints], tuple[str, str]]
@@ -93,6 +96,7 @@ def times_of_rows(picked: dict[str, pa.ChunkedArray], field: str, batch: ImportB
 
 def with_zone_of_file(written: WrittenTimes, field: str, batch: ImportBatch) -> WrittenTimes:
     """Apply the zone in the header, or in a line around the table, to the times that have none. `--tz` overrules it."""
+    _compare_with_option(written, batch)
     if batch.settings.tz or written.unclear_zone or not written.lacks_zone.any():
         return written
     in_header = _name_in_headers(field, batch)
@@ -122,6 +126,26 @@ def with_zone_completed(written: WrittenTimes, batch: ImportBatch, infer: Infere
     return _in_zone(written, zone, rows, batch)
 
 
+def _compare_with_option(written: WrittenTimes, batch: ImportBatch) -> None:
+    """Record whether `--tz` is true of the times that have their own zone. Dates are the same in any zone."""
+    moments = written.is_read & written.has_zone & (written.length == 0)
+    if not (batch.settings.tz and moments.any()):
+        return
+    at = (written.local - written.offset)[moments]
+    if np.array_equal(_clock_offsets(at, batch.settings.tz), written.offset[moments]):
+        batch.used.add("tz")
+    else:
+        batch.used.add(OTHER_ZONE)
+
+
+def _clock_offsets(at: Ints, zone: str) -> Ints:
+    """Return how far a zone's clocks were ahead of UTC at these times, in ns."""
+    name, shift_s = split_zone(zone)
+    starts, offsets = np.array(transitions(name), np.int64) * NS_PER_S
+    ahead: Ints = offsets[starts.searchsorted(at, "right") - 1] + shift_s * NS_PER_S
+    return ahead
+
+
 def _name_in_headers(field: str, batch: ImportBatch) -> str:
     headers = (batch.headers.get(each, "") for each in ((CLOCK, field) if field == "ts" else (field,)))
     return next(filter(None, map(name_in_header, headers)), "")
@@ -142,12 +166,9 @@ def _with_named_zones(written: WrittenTimes, names: pa.Array, batch: ImportBatch
             continue
         zones = zones_in_column(name, distinct)
 
-        # --tz settles what an abbreviation leaves open, and may repeat what it says.
-        if (tz := batch.settings.tz) and name[0] not in "+-":
-            if len(zones) != 1 or name == "IST":
-                continue
-            if _agree(written, rows, tz, zones[0]):
-                batch.used.add("tz")
+        # --tz settles what an abbreviation leaves open.
+        if batch.settings.tz and name[0] not in "+-" and (len(zones) != 1 or name == "IST"):
+            continue
         written = _with_one_of(zones, name, written, rows, batch)
     return written
 

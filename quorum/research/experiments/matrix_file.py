@@ -1,5 +1,6 @@
 """Reads a MATRIX.yaml and the books that it names."""
 
+from collections.abc import Callable
 from functools import partial
 from itertools import chain, pairwise
 from pathlib import Path
@@ -8,7 +9,7 @@ from typing import get_args
 import msgspec
 
 from quorum.books.files import archive_of, build_book, read_settings
-from quorum.books.overrides import check_not_varied, parse_vary
+from quorum.books.overrides import overruled_by_sweep, parse_vary
 from quorum.connectors.store.protocol import place_of
 from quorum.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.reports.measures.sweep_outcomes import RankBy
@@ -23,10 +24,12 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.mismatch import Mismatch
 
 
-def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
+def load_plan(
+    path: Path, overrides: list[str] | None = None, warn: Callable[[str], None] = lambda _: None
+) -> ExperimentPlan:
     """Read an experiment's YAML file and the books that it names. Raises BookError with the file and the reason.
 
-    `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book.
+    `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book. `warn` is told of unused ones.
     """
     try:
         matrix = msgspec.convert(read_yaml(path), Matrix)
@@ -45,7 +48,8 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
         raise BookError(f"{mismatch.sentence}; {hint}", code=mismatch.code).in_file(path) from None
     except (InvalidFileError, BookError) as error:
         raise BookError(f"{error}; see docs/results.md").in_file(path) from None
-    check_not_varied(overrides, [*varied, *others])
+    for note in overruled_by_sweep(overrides, [*varied, *others]):
+        warn(note)
     books = {}
     built = []
     for name in matrix.books:

@@ -1,5 +1,6 @@
 """Episodes behind Gymnasium's interface, built from the arguments of `gymnasium.make` and `make_vec`."""
 
+import warnings
 from datetime import date
 from functools import partial
 from typing import Any, NamedTuple
@@ -10,7 +11,8 @@ from gymnasium.error import InvalidAction, ResetNeeded
 from gymnasium.vector import SyncVectorEnv
 
 from quorum.books.files import build_book
-from quorum.research.backtest import sources_of
+from quorum.display.idle_options import IdleOption, unused_notes
+from quorum.research.backtest import CaveatWarning, sources_of
 from quorum.research.books import VOTING, BookLike, Location, changed_settings, paths_in, without_votes
 from quorum.research.gym.episode import Episode, EpisodeData, Info, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
@@ -19,6 +21,7 @@ from quorum.schemas.errors import BookError
 
 POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 """What each discrete action asks for: short, flat, long."""
+_OF_THE_RULE = "strategy.rule", "strategy.with", "strategy.mode"
 
 
 class GymTask(NamedTuple):
@@ -148,11 +151,9 @@ def task_of(
         raise TypeError("the environment draws nothing; leave render_mode out")
     if decision_ms < 0:
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
-    for setting in paths_in(changes):
-        if setting.partition(".")[0] in VOTING or setting.startswith(
-            ("strategy.rule", "strategy.with", "strategy.mode")
-        ):
-            raise BookError(f"{setting} has no effect, because the policy replaces the rule and the voters; omit it")
+    replaced = [path for path in paths_in(changes) if path.partition(".")[0] in VOTING or path.startswith(_OF_THE_RULE)]
+    for note in unused_notes([IdleOption(path, "is replaced by the policy") for path in replaced]):
+        warnings.warn(note, CaveatWarning, stacklevel=2)
     data, path = changed_settings(book, None, None, changes, archive)
     built = build_book(without_votes(data, "external"), path)
     market = EpisodeData(built, sources_of(built, path, archive, start, end, None, None))

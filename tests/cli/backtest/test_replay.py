@@ -131,9 +131,9 @@ def test_a_decisions_only_report_says_that_answers_were_not_logged(tmp_path: Pat
     assert "texts passed the checks" not in page
 
 
-def test_the_kafka_engine_rejects_a_reduced_log(tmp_path: Path) -> None:
+def test_the_kafka_engine_names_a_reduced_log_as_unused(tmp_path: Path) -> None:
     args = ("--engine", "kafka", "--log", "none", "--out", tmp_path / "run")
-    assert "--engine kafka writes the full log" in refusal("replay", SESSION / "book.yaml", *args)
+    assert "--log is unused" in quorum("replay", tmp_path / "none.yaml", *args).err
     assert not (tmp_path / "run").exists()
 
 

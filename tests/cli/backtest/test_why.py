@@ -289,7 +289,7 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
         (("", "--run", SESSION), "vote ids begin with '': "),
         (("a", "--run", "nowhere"), "nowhere: is not the folder of a run"),
         (("a", "--run", SESSION, "--cassette", SESSION), "not a cassette: it has no *.cassette file"),
-        (("a", "--run", SESSION, "--at", "2024-01-01"), "--at does not apply to an id"),
+        (("a", "--run", SESSION, "--set", "cash=1"), "--set does not apply to an id"),
     ],
 )
 def test_rejects_a_bad_id_or_source_in_one_sentence(args: tuple[str | Path, ...], reason: str) -> None:

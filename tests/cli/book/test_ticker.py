@@ -143,8 +143,7 @@ def test_a_mistake_gets_one_sentence_and_leaves_nothing(
 
 
 def test_without_a_model_only_prices_are_downloaded_and_a_rule_trades(services: Services) -> None:
-    assert "--news does not apply" in refusal(*NEW, "--news", "gdelt")
-    succeed("new", "nvda.yaml", "--ticker", "NVDA", "--to", "2024-03-09", "--rule", "buy_and_hold")
+    succeed("new", "nvda.yaml", "--ticker", "NVDA", "--to", "2024-03-09", "--rule", "buy_and_hold", "--news", "gdelt")
     succeed("replay", "nvda.yaml")
     (fill,) = RunDir(RUN).events(JOURNAL, OrderFilled)
     assert (fill.key, fill.price < 110, services.requests) == ("NVDA/USD@yahoo", True, [])

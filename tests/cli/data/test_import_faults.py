@@ -162,17 +162,27 @@ def test_formatted_numbers_are_read(tmp_path: Path, prices: list[str], options: 
     [
         (bar_lines(0, 1), "--symbol A"),
         (bar_lines(0, 1), "--tz Europe/Paris"),
+        ("ts,recv_ns,price,size\n1500000000,1500000001,1,1\n", "ticks --delay-ms 5"),
+    ],
+)
+def test_an_idle_option_that_decides_the_figures_is_an_error(tmp_path: Path, text: str, options: str) -> None:
+    assert refused(tmp_path, text, options).startswith(f"{options.split()[-2]} is only for")
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
         (bar_lines(0, 1), "--clock-skew 5"),
         (bar_lines(0, 1), "--decimal ,"),
         (PANEL, "--symbol B --tz America/New_York"),
         (PANEL, "--symbol B --time-is close"),
         (TRADES, "ticks --symbol BTC --time-is close"),
-        ("ts,recv_ns,price,size\n1500000000,1500000001,1,1\n", "ticks --delay-ms 5"),
         (NEWS, "news --symbol A --source paper"),
     ],
 )
-def test_an_option_without_effect_is_an_error(tmp_path: Path, text: str, options: str) -> None:
-    assert refused(tmp_path, text, options).startswith(f"{options.split()[-2]} has no effect")
+def test_any_other_idle_option_is_named_once(tmp_path: Path, text: str, options: str) -> None:
+    result = quorum(*command(tmp_path, text, options))
+    assert (result.code, result.err.count(f"{options.split()[-2]} is unused")) == (0, 1)
 
 
 def test_the_report_states_its_assumptions(tmp_path: Path) -> None:

@@ -139,7 +139,7 @@ def test_an_empty_time_range_passes_but_a_file_without_valid_rows_fails(tmp_path
         (["--time-format", "%Y-%m-%d %H:%M %Z"], "is ambiguous"),
         (["--time-format", "%Y-%m-%d %H:%M:%S.%f"], "fractions of a second"),
         (["--time-format", "%Y-%m-%d %H:%M %p"], "write %I"),
-        (["--key", "BTC"], "--key has no effect"),
+        (["--key", "ETH"], "--key is only for"),
     ],
 )
 def test_a_bad_option_exits_2_with_one_sentence(tmp_path: Path, options: list[str], error: str) -> None:

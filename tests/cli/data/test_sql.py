@@ -159,9 +159,14 @@ def test_bars_and_sentiment_workers_reject_books_and_lake_options(
     assert reason in refusal("ops", "worker", role, *extra)
 
 
-@pytest.mark.parametrize(("role", "option", "value"), [("desk", "--from", "latest"), ("sequencer", "--every", "60")])
-def test_a_worker_refuses_an_option_that_its_role_would_ignore(role: str, option: str, value: str) -> None:
-    assert option in refusal("ops", "worker", role, option, value)
+def test_a_worker_refuses_work_that_its_role_would_not_do() -> None:
+    assert "--from" in refusal("ops", "worker", "desk", "--from", "earliest")
+
+
+@pytest.mark.parametrize(("option", "value"), [("--from", "latest"), ("--every", "30")])
+def test_a_worker_names_a_default_or_a_tuning_of_another_role_as_unused(option: str, value: str) -> None:
+    # Without its file of routes, this role ends before it looks for Kafka.
+    assert f"{option} is unused" in quorum("ops", "worker", "alerts", option, value).err
 
 
 @pytest.mark.parametrize(

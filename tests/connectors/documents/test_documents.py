@@ -74,7 +74,7 @@ def test_an_injection_is_left_out_even_if_it_is_cut_in_two(tmp_path: Path, befor
     [
         ("a.md", "--key A", "when did it become known?"),
         ("a.md", "--known-at 2024-01-01", "what is it about?"),
-        ("a.md", "--tz UTC+2", "documents take only"),
+        ("a.md", "--tz UTC+2", "--tz does not apply to documents"),
         ("a.docx", "", "convert it"),
         ("a.jsonl", "", "a.jsonl: line 1"),
     ],

@@ -159,7 +159,7 @@ def test_errors_never_show_a_key(
         ("news --source gdelt", "--name"),
         (f"{FINNHUB} --symbol BTC/USD", "no past news of coins"),
         ("filings --symbol NOPE", "no company with the ticker NOPE"),
-        ("filings --timeframe 1d", "--timeframe has no effect"),
+        ("series --instrument A@b", "--instrument does not apply"),
         ("statements", "no prices of ACME"),
         ("series --since 2025-01-01", "must be before the end"),
     ],

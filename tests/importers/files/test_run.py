@@ -157,8 +157,7 @@ def test_a_damaged_report_stops_the_import_before_anything_is_written(tmp_path: 
 @pytest.mark.parametrize(
     ("settings", "changed", "message"),
     [
-        (BARS, {"key": "BTC"}, "--key has no effect"),
-        (BARS, {"keep_suspicious": True}, "--keep-suspicious has no effect"),
+        (BARS, {"key": "ETH"}, "--key is only for"),
         (BARS, {"instrument": "BTC"}, "write SYMBOL@venue"),
         (BARS, {"tz": "Mars/Olympus"}, "no such time zone"),
         (BARS, {"mapping": {"close": "Zu"}}, "has no such column; it has ts, open"),

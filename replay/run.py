@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from quorum.agents import valuation
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive, period_of_data
+from quorum.books.deciding import require_stop
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, of_other_servers, parameters_of
@@ -61,6 +62,7 @@ class RunningReplay:
         self.book = msgspec.json.decode(encode(book), type=Book)
         """The book as an audit will read it: a 0 that Python code gave for a float is logged as 0.0."""
         self.settings = settings
+        require_stop(self.book)
         refuse_unconfirmed(self.book, settings.frame_caveats or ())
         self._source = self._opened()
         self._replayed = settings.replayed()

@@ -18,6 +18,8 @@ from quorum.schemas.events.targets import Levels
 
 TICK_TRAIL_STEP = Decimal("0.05")
 """A stop that trails ticks moves by at least this share of its distance. Following each tick would flood the venue."""
+DEFAULT_STOP_ATR = 2.0
+"""An entry that is sized by its risk, and for which nothing names a stop, gets one this many ATRs away."""
 _NO_LEVELS = Levels()
 
 
@@ -68,6 +70,12 @@ def set_entry_levels(book: Book, instrument: InstrumentState, leg: SizedLeg, pri
     tick = instrument.spec.at(now).tick_size
     leg.stop = _entry_stop(book, instrument, leg, requested, vote.stop_price if vote else None, tick)
     leg.take_profit = _entry_take_profit(book, instrument, leg, requested, vote.target_price if vote else None, tick)
+
+    # A size that follows from the loss at the stop keeps to its budget only if that stop is placed. A target that
+    # names a weight or a quantity is not sized that way.
+    is_sized_by_risk = book.risk.sizing == "risk_per_trade" and goal.unit == "fraction" and not goal.full_quantity
+    if is_sized_by_risk and leg.stop is None and instrument.market.bars >= book.features.atr:
+        leg.stop = PriceLevel(distance=atr_distance(instrument, DEFAULT_STOP_ATR, tick))
 
 
 def holding_levels(

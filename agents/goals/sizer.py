@@ -33,8 +33,6 @@ from quorum.schemas.zones import DAY_S
 
 VOLATILITY_BARS = 20
 """Volatility counts as measured from this number of closed bars."""
-UNSTOPPED_ATR = 2.0
-"""An entry without a stop is assumed to lose this many ATRs."""
 NEAREST_STOP_ATR = 0.5
 """A nearer stop is sized as if it were this many ATRs away, because the market runs through it."""
 KELLY_PROBE = Decimal("0.1")
@@ -408,15 +406,13 @@ def loss_at_stop(
 ) -> float | Rejection:
     """Return the loss per unit, as a price distance with costs, if a position entered at this price is stopped out.
 
-    Return a rejection if the ATR is almost 0, or if it stands in for a missing stop and is based on too few bars.
+    Return a rejection if the ATR is almost 0, or if there is no stop yet because it rests on too few bars to set one.
     """
     atr = instrument.market.atr
+    atr_bars = desk.book.features.atr
     if stop is None:
-        distance = UNSTOPPED_ATR * atr
-    elif stop.price:
-        distance = float(side * (entry_price - stop.price))
-    else:
-        distance = float(stop.distance or ZERO)
+        return _too_few_bars(instrument, atr_bars)
+    distance = float(side * (entry_price - stop.price) if stop.price else stop.distance or ZERO)
 
     # Both the entry and the exit pay fees and slippage.
     fee_rates = float(valuation.fee_rate(desk.book, instrument, 1) + valuation.fee_rate(desk.book, instrument, -1))
@@ -424,8 +420,7 @@ def loss_at_stop(
 
     # The market runs through a very near stop, so that counts as farther away.
     loss = max(distance, NEAREST_STOP_ATR * atr) + cost_rate * instrument.market.price
-    atr_bars = desk.book.features.atr
-    if stop is not None and instrument.market.bars < atr_bars:  # for that floor, the bars so far are enough
+    if instrument.market.bars < atr_bars:  # for that floor, the bars so far are enough
         return _why_unmeasured(instrument, 0, max(distance, atr)) or loss
     return _why_unmeasured(instrument, atr_bars, atr) or loss
 

@@ -26,6 +26,7 @@ CONFIRMABLE = {
     "bad_prices": "The prices are as they were traded, although they look like errors or averages.",
     "volume": "Fills may be many times their bar's volume.",
     "units": "A tiny cost or stop is meant as written.",
+    "unknown_close": "Days begin and end at midnight UTC, although the market pauses at another time.",
     "offset_bars": "Volatility and Sharpe ratio may be distorted by bars that end on different days.",
 }
 """The codes that refuse a run, each with what a user states by confirming it."""

@@ -65,7 +65,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     an instrument with a volatility of 20 % gets 25 % of equity."""
     risk_per_trade_pct: Percent = 0.5
     """For sizing `risk_per_trade`: what a trade should lose if its stop is hit, in percent of equity. With 0.5 and a
-    stop 2 % away, the position is 25 % of equity, or a little less to allow for costs."""
+    stop 2 % away, the position is 25 % of equity, or a little less to allow for costs. An entry for which neither
+    the book, your rule nor a vote names a stop gets one 2 ATRs away."""
     kelly_fraction: Share = 0.25
     """For sizing `kelly`: the fraction of the full Kelly size to trade. 0.25 is quarter Kelly."""
     min_kelly_trades: Count = 30

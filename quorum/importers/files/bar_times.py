@@ -197,9 +197,9 @@ def _end_sessions(at: Ints, batch: ImportBatch) -> bool:
     if batch.vendor.dates_close:
         return True
     ends = np.flatnonzero(np.diff(at) > NS_PER_HOUR)
-    for zone in dict.fromkeys((*SESSIONS.values(), "UTC")):  # a frame's local times arrive as UTC
+    for zone in dict.fromkeys(SESSIONS.values()):
         matched, is_close = usual_session(local_times(at[:TELLING_ROWS], zone), interval_ns)
-        if matched and zone in (matched, "UTC"):
+        if matched == zone:
             return is_close
     starts = at[[0, *ends + 1]] - interval_ns if len(ends) else at[:0]
     fitting = np.concatenate([starts, at[ends]]) % ROUND_NS == 0

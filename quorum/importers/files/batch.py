@@ -60,6 +60,10 @@ class ImportBatch:
     """What the file tells about all of its instruments."""
     clues: dict[str, Clues] = field(default_factory=dict)
     """All that the source tells about each instrument."""
+    zone: str = ""
+    """The zone that times without one were given; empty if all have their own, or are dates."""
+    is_zone_assumed: bool = False
+    """Whether nothing shows that zone; see `ImportSettings.may_assume_utc`."""
     used: set[str] = field(default_factory=set)
     """Fields of `ImportSettings` that the reader had a use for, or found true; see `idle_options`."""
 

@@ -68,6 +68,8 @@ class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Encoding of CSV and JSON; the default is what the file shows."""
     tz: str = ""
     """Time zone of times without one; the default is what the file shows."""
+    may_assume_utc: bool = False
+    """Whether times whose zone nothing shows are taken as UTC. The caller then asks wherever that decides a figure."""
     interval_ns: int = 0
     """Length of bars; 0 uses the most common step between them."""
     clock_skew_ms: int | Literal["auto"] = "auto"

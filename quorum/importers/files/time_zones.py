@@ -122,6 +122,7 @@ def with_zone_completed(written: WrittenTimes, batch: ImportBatch, infer: Infere
     else:
         zone, reason = infer(written.local[rows])
     batch.used.add("tz")
+    batch.zone = zone
     batch.note(f"times without a zone are taken as {zone}{reason} (--tz)")
     return _in_zone(written, zone, rows, batch)
 

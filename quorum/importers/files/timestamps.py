@@ -123,6 +123,9 @@ def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None)
     if subject.is_coin or np.count_nonzero(weekdays_of(local) == SATURDAY) > len(local) / 10:
         refuse_changing_clock(local, are_bars=batch.kind == "bars")
         return "UTC", ", as is usual for markets that never close"
+    if batch.settings.may_assume_utc:
+        batch.is_zone_assumed = True
+        return "UTC", ""
     raise MissingOptionError("its times have no zone", "tz", ZONE_EXAMPLES)
 
 

@@ -45,6 +45,8 @@ class PositionHistory:
         """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
         self.has_levels = False
         """Whether a trade had a stop, a take-profit, a limit or a trigger."""
+        self.auctions: set[str] = set()
+        """Which of "open" and "close" an order has waited for."""
         self._size = Decimal(0)
         self._size_after_exit = Decimal(0)
 

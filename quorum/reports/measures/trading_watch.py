@@ -19,7 +19,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
-from quorum.schemas.events.execution import PAYMENTS, FundingPaid, OrderExpired, OrderFilled
+from quorum.schemas.events.execution import PAYMENTS, FundingPaid, OrderExpired, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.migrations.codes import code_of
@@ -58,6 +58,10 @@ class TradingWatch:
 
     def on_book_changed(self, event: BookChanged) -> None:
         self.is_live = True
+
+    def on_order_requested(self, event: OrderRequested) -> None:
+        if event.auction:
+            self.holdings[event.instrument].auctions.add(event.auction)
 
     def on_order_filled(self, event: OrderFilled) -> None:
         self.holdings[event.key].fills += 1

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.archive.price_faults import PriceFault
+from quorum.books.deciding import session_ends_named
 from quorum.display import formats
 from quorum.ledger.rates import MAX_RATE_AGE_NS, Rates
 from quorum.market.bars import LATE_BAR_S
@@ -359,6 +360,11 @@ _CONSEQUENCES = {
         "a position stayed open over a close",
         Remedy("raise {setting} or venue.max_volume_pct", "strategy.flat_before_close_min"),
     ),
+    "unknown_close": _Consequence(
+        "the market has no calendar, so its day was taken to end at midnight UTC, although its prices pause at another"
+        " time",
+        _CALENDAR,
+    ),
     "utc_days": _Consequence(
         "days and weeks were cut at midnight UTC, inside a session", _CALENDAR, code="no_calendar"
     ),
@@ -398,6 +404,8 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
         yield "no_dividends", ""
     if market.calendar:
         yield from _of_calendar(market, market.calendar)
+    elif use := _use_of_unknown_close(market):
+        yield "unknown_close", use
     elif closes:
         yield from _of_sessions(market)
 
@@ -562,11 +570,66 @@ def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str
             yield "not_flat", _days(held)
 
 
+def _use_of_unknown_close(market: _Market) -> str:
+    """Return what depends on the end of a market's day, if its prices pause daily although it has no calendar."""
+    book = market.book
+    ends = _session_ends_used(market)
+    has_daily_limits = book.risk.max_orders_per_day or book.breakers.max_daily_loss_pct
+    if not (ends or has_daily_limits or _reads_days(book)) or market.has_long_bars or not market.instrument.traded:
+        return ""
+
+    # With one sample a day, a pause cannot be seen. A market that closes over the weekend then counts as having one.
+    is_coarse = market.step_ns >= NS_PER_DAY
+    pauses = _daily_pauses(market.at, market.step_ns)
+    if "close" in ends and (market.closes if is_coarse else len(pauses)):
+        return "the book trades by its close"
+
+    # If midnight falls into the pause, the first price after it is the open, and each day has one whole session.
+    next_midnights = -(-pauses[:, 0] // NS_PER_DAY) * NS_PER_DAY
+    if is_coarse or 2 * np.count_nonzero(next_midnights > pauses[:, 1]) <= len(pauses):
+        return ""
+    if ends:
+        return "the book trades at its open"
+    return "the rule reads days or weeks" if _reads_days(book) else "the book has daily limits"
+
+
+def _daily_pauses(at: Ints, step_ns: int) -> Ints:
+    """Return the start and the end of the pauses that prices make at the same time of day; none if they make none."""
+    before = np.flatnonzero(np.diff(at) > step_ns)
+    starts = -(-at[before] // step_ns) * step_ns
+    ends = (at[before + 1] - 1) // step_ns * step_ns
+    pauses: Ints = np.column_stack((starts, ends))[starts < ends]
+    if not len(pauses):
+        return pauses
+
+    # Only the longest pause of a day counts, because a thin market has many short ones.
+    longest_first = pauses[np.argsort(pauses[:, 0] - pauses[:, 1], kind="stable")]
+    _, firsts = np.unique((longest_first[:, 0] - 1) // NS_PER_DAY, return_index=True)
+    pauses = longest_first[firsts]
+    times_of_day, counts = np.unique(pauses[:, 0] % NS_PER_DAY, return_counts=True)
+    usual = times_of_day[counts.argmax()]
+
+    # The data may end with a session too. Summer time moves the pause on up to half of the days, and a future's Sunday
+    # evening has none, so a third of the days is enough. Weekends alone come to a fifth.
+    count = counts.max() + ((-(-at[-1] // step_ns) * step_ns) % NS_PER_DAY == usual)
+    is_daily = count > 1 and 3 * count >= len(np.unique((at - 1) // NS_PER_DAY))
+    daily: Ints = pauses[is_daily & (pauses[:, 0] % NS_PER_DAY == usual)]
+    return daily
+
+
+def _session_ends_used(market: _Market) -> set[str]:
+    """Return which of "open" and "close" the book names, or an order in this market has waited for."""
+    return session_ends_named(market.book) | market.holdings.auctions
+
+
+def _reads_days(book: Book) -> bool:
+    return book.strategy.code is not None and bool(_DAYS_OR_WEEKS.search(book.strategy.code.source))
+
+
 def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield where the book ignored that the market closes, or when."""
     at = market.at
     hours = market.hours
-    rule = market.book.strategy.rule
     expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
     following = at.searchsorted(expired)
     if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():
@@ -578,7 +641,7 @@ def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
     early = hours.day_closes[hours.day_closes - hours.day_opens < hours.usual_day].tolist() if hours else []
     if held := [each for each in early if each < market.end and market.holdings.was_held(each)]:
         yield "early_close", _days(held)
-    if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
+    if market.bar_ns >= NS_PER_DAY or _reads_days(market.book) or _session_ends_used(market):
         days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
         if any(hours.is_open(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
             yield "utc_days", ""

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
+from quorum.books.deciding import require_stop
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.research.experiments.combinations import Build
 from quorum.research.experiments.matrix_schema import Matrix
@@ -141,6 +142,7 @@ class ExperimentPlan:
         parameters = dict(candidate.parameters)
         varied = chain(parameters, *self.matrix.models.values())
         book = file.build(in_sweep(with_values(with_models, parameters), varied))
+        require_stop(book)
 
         # A search builds books for hours, and must not compare two edits of a file.
         names = tuple(

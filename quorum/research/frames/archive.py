@@ -142,6 +142,8 @@ class FrameArchive:
             )
         series = tuple(dict.fromkeys((*strategy.series, *self._series)))
         strategy = replace(strategy, series=series, spelling=spelling, flags=flags)
+        if self._bars.clock and not strategy.tz:
+            strategy = replace(strategy, tz=self._bars.clock, is_naive=True)
         return replace(strategy, tz=strategy.tz or self.zone, known_at=strategy.known_at or self._known_at)
 
     def note_suspects_read(self, book: Book, archive: Path) -> None:
@@ -180,7 +182,9 @@ class FrameArchive:
 
     @cached_property
     def _built(self) -> Book:
-        return self._build(self.book, self._bars.folder)
+        book = self._build(self.book, self._bars.folder)
+        self._bars.require_zone(book)
+        return book
 
     @cached_property
     def _timeline(self) -> BarTimes:
@@ -193,7 +197,8 @@ class FrameArchive:
         if "symbol" in fields_of(self._table):
             places[:] = UNTRADED
             places[rows] = own
-        return CellReader(self._given, self._table, self._parts, self._bars.labels, places, self._timeline.names)
+        names = self._timeline.names
+        return CellReader(self._given, self._table, self._parts, self._bars.labels, places, names, self._bars.clock)
 
 
 def _rows(name: str, rows: Published, keys: pa.Array) -> pa.Table:

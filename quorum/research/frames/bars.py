@@ -7,18 +7,21 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.archive.calendars import ALWAYS
 from quorum.archive.import_report import findings_in_words
 from quorum.archive.reader.archive import open_archive
+from quorum.books.deciding import session_ends_named
 from quorum.books.fitting import fitted_to_inventory
 from quorum.books.starter import book_yaml
 from quorum.files.strict_yaml import parse_yaml
 from quorum.importers.checks.inventory import Inventory
 from quorum.importers.files.import_checks import USE_RAW_CLOSE
 from quorum.importers.files.raw_tables import ROW
-from quorum.importers.files.settings import ImportSettings
-from quorum.importers.files.time_zones import stated_times
+from quorum.importers.files.settings import ImportSettings, MissingOptionError
+from quorum.importers.files.time_zones import ZONE_EXAMPLES, stated_times
 from quorum.importers.frames import checked_bars
-from quorum.market.calendar import SUNDAY, weekday_of
+from quorum.importers.instruments.trading_hours import MOST_OUTSIDE
+from quorum.market.calendar import SUNDAY, Calendar, calendars, weekday_of
 from quorum.market.frame import Frame, Ints
 from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.frames.storage import archive_of_bars, digest_of
@@ -55,19 +58,21 @@ class ImportedBars:
 
     Attributes:
         labels: The time of each row of the table.
+        clock: The zone that the import has found for times without one; empty if that is UTC, or they have their own.
         caveats: One for each kind of row that was dropped or repaired, and one if the labels are ambiguous.
     """
 
     def __init__(self, table: pa.Table, digest: str, instrument: str, prices: str) -> None:
-        """Import the table. Times without a zone are UTC, as in `start` and `end`."""
+        """Import the table."""
         naive = [x.name for x in table.schema if pa.types.is_timestamp(x.type) and not x.type.tz]
-        zoned = [x.with_type(pa.timestamp(x.type.unit, "UTC")) if x.name in naive else x for x in table.schema]
-        sundays = [x.name for x in zoned if pa.types.is_timestamp(x.type) and _are_sundays(Labels.of(table[x.name]))]
-        schema = pa.schema(x.with_type(pa.date32()) if x.name in sundays else x for x in zoned)
+        timed = [x.name for x in table.schema if pa.types.is_timestamp(x.type)]
+        sundays = [name for name in timed if _are_sundays(Labels.of(table[name]))]
+        schema = pa.schema(x.with_type(pa.date32()) if x.name in sundays else x for x in table.schema)
         settings = ImportSettings(
             kind="bars",
             instrument=instrument,
             time_is="close" if sundays else "auto",
+            may_assume_utc=bool(naive),
             is_own_file=False,
             define={"prices": prices} if prices else {},
         )
@@ -88,7 +93,9 @@ class ImportedBars:
         cells = cells.take(pc.index_in(np.arange(1, len(table) + 1), cells[ROW]))
         written = stated_times(dict(zip(cells.column_names, cells.columns, strict=True)), "ts", batch)
         labels = Labels.of(cells["ts"], written)
-        self.labels = labels._replace(has_zone=labels.has_zone and not naive)
+        self.clock = "" if labels.has_zone or batch.zone == "UTC" else batch.zone
+        self.labels = labels.on_clock(self.clock)
+        self._is_zone_assumed = batch.is_zone_assumed
         self.caveats = [Caveat("faulty_bars", each) for each in findings]
         if _are_sundays(labels):
             self.caveats.append(
@@ -108,6 +115,28 @@ class ImportedBars:
         fitted = fitted_to_inventory(self._inventory, str(self.folder), ())
         written = parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule=DEFAULT_RULE))
         return with_origins(written, assumed=entries_of(written))
+
+    def require_zone(self, book: Book) -> None:
+        """Raise ArchiveError if the times were only assumed to be UTC, and a book's trading hours make that matter."""
+        if not self._is_zone_assumed or self.interval_ns >= NS_PER_DAY:
+            return
+        goes_by_session = bool(session_ends_named(book) or book.strategy.flat_before_close_min)
+        is_decisive = any(
+            goes_by_session or self._share_outside(instrument.id, calendar) > MOST_OUTSIDE
+            for instrument, calendar in zip(book.instruments, calendars(book), strict=True)
+            if calendar and instrument.calendar != ALWAYS
+        )
+        if is_decisive or book.risk.hours:
+            problem = "bars: its times have no zone, which decides where they lie in the market's sessions"
+            raise _for_frames(MissingOptionError(problem, "tz", ZONE_EXAMPLES))
+
+    def _share_outside(self, instrument: str, calendar: Calendar) -> float:
+        """Return the share of an instrument's bars that lie outside a calendar's sessions."""
+        origins = self._origins.drop_null()
+        opens = origins.filter(pc.equal(origins["key"], instrument))["number"].to_numpy()
+        lengths = np.full(len(opens), self.interval_ns)
+        first, last = calendar.trading_span(opens, opens + lengths, lengths)
+        return np.count_nonzero(first >= last) / max(len(opens), 1)
 
     def seen_by(self, book: Book) -> tuple[np.ndarray, ...]:
         """Return five arrays that describe the imported bars as a book reads them, in the order of the table.

@@ -47,6 +47,8 @@ class CellReader(NamedTuple):
     labels: Labels
     places: Ints
     names: Names
+    clock: str
+    """The zone of times without one, as the bars have shown it; empty for UTC."""
 
     def cells(self, given: Any, name: str) -> list[Cells]:
         """Read a user's signal, weights or series, of any supported shape, as values with timestamps and instruments.
@@ -91,7 +93,8 @@ class CellReader(NamedTuple):
     def _of_frame(self, frame: Any, name: str, symbol: str) -> Iterator[Cells]:
         table = table_of(frame, name)
         fields = fields_of(table)
-        dated = {field: _labels(table[fields[field]], name) for field in ("ts", "observed_at") if field in fields}
+        timed = [field for field in ("ts", "observed_at") if field in fields]
+        dated = {field: _labels(table[fields[field]], name).on_clock(self.clock) for field in timed}
         if dated:
             labels = next(iter(dated.values()))
             places = np.full(len(table), EVERY_INSTRUMENT)

@@ -51,6 +51,15 @@ class Labels(NamedTuple):
         """Return the same moments on the clock of another time zone."""
         return Labels.of(pa.chunked_array([self.utc], pa.timestamp("ns", zone)))
 
+    def on_clock(self, zone: str) -> Labels:
+        """Return the labels as times in a zone, unless they have their own or are dates, or `zone` is empty."""
+        if not zone or self.has_zone or self.are_dates:
+            return self
+        is_read = self.local != 0
+        zeros = np.zeros_like(self.local)
+        zoned = WrittenTimes(self.local, is_read, zeros, zeros, np.zeros_like(is_read)).in_zone(zone, is_read)
+        return Labels(self.local - zoned.offset, self.local, has_zone=True, zone=zone)
+
     def first(self) -> str:
         """Return the earliest timestamp, formatted as a data frame prints it."""
         at = np.datetime64(int(self.local.min()), "ns")
@@ -136,7 +145,7 @@ def bar_table(bars: Any) -> tuple[pa.Table, dict[str, Ints]]:
         return table_of(bars, "bars"), {}
     tables = {str(symbol): _of_symbol(frame, str(symbol)) for symbol, frame in frames.items()}
     if len({each["ts"].type for each in tables.values()}) > 1:
-        tables = {symbol: _on_one_clock(each) for symbol, each in tables.items()}
+        tables = _on_one_clock(tables)
     try:
         table = pa.concat_tables(tables.values(), promote_options="permissive")
     except pa.ArrowException as error:
@@ -199,8 +208,18 @@ def _of_symbol(frame: Any, symbol: str) -> pa.Table:
     return table.rename_columns(names).append_column("symbol", pa.repeat(symbol, len(table)))
 
 
-def _on_one_clock(table: pa.Table) -> pa.Table:
-    """Return bars under their local dates, or else their times in UTC."""
-    labels = Labels.of(table["ts"])
-    at, zone = (labels.local, None) if labels.are_dates else (labels.utc, "UTC")
-    return table.drop_columns("ts").append_column("ts", pa.array(at, pa.timestamp("ns", zone), mask=at == 0))
+def _on_one_clock(tables: Mapping[str, pa.Table]) -> dict[str, pa.Table]:
+    """Return each symbol's bars under their local dates, their times in UTC, or their times without a zone.
+
+    Raises BookError if only some times of day have a zone, because the order of the bars depends on that of the others.
+    """
+    labels = {symbol: Labels.of(table["ts"]) for symbol, table in tables.items()}
+    timed = {each.has_zone: symbol for symbol, each in labels.items() if not each.are_dates}
+    if len(timed) > 1:
+        raise BookError(f"bars[{timed[False]!r}] has no time zone, but bars[{timed[True]!r}] has one; give both a zone")
+    changed = {}
+    for symbol, own in labels.items():
+        at, zone = (own.utc, "UTC") if own.has_zone and not own.are_dates else (own.local, None)
+        times = pa.array(at, pa.timestamp("ns", zone), mask=at == 0)
+        changed[symbol] = tables[symbol].drop_columns("ts").append_column("ts", times)
+    return changed

@@ -27,6 +27,8 @@ class ColumnsDefinition(Definition):
     weights: bool = False
     frame: Library = "pandas"
     tz: str | None = None
+    is_naive: bool = False
+    """Whether the frame shows the clock of `tz` without naming the zone, as the user's own bars do."""
     known_at: KnownAt | None = None
     warm_up: int = 1
     history: int | None = None

@@ -10,6 +10,7 @@ import numpy as np
 from quorum.connectors.extras import install_command
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, ColumnsDefinition
+from quorum.strategies.columns.labels import on_local_clock
 from quorum.strategies.columns.rows import StoredBars
 
 
@@ -85,7 +86,11 @@ class FrameBuilder:
         name = self._definition.spelling.get("time", "time")
         if self._definition.frame == "numpy":
             return table.times.copy()
-        times = (1_000_000 * table.times).view("datetime64[us]")
+        seconds = table.times
+        if table.is_naive:
+            seconds = on_local_clock(seconds, table)
+            zone = None
+        times = (1_000_000 * seconds).view("datetime64[us]")
         given_in = zone if table.has_dates else "UTC"
         if self._definition.frame == "pandas":
             index = self._library.DatetimeIndex(times, name=name)

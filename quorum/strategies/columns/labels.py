@@ -92,6 +92,8 @@ def _times_of(returned: Any, table: StoredBars) -> Ints | None:
         return _of_index(index, table)
     if names := time_columns(returned):
         times = returned[names[0]]
+        if table.is_naive and not getattr(times.dtype, "time_zone", None) and not getattr(times.dtype, "tz", None):
+            return _in_utc(_seconds(times), table)
         return _seconds(times.dt.date() if table.has_dates and hasattr(times, "dt") else times)
     if hasattr(index, "dtype") and not (index.dtype.kind in "iu" and index.is_monotonic_increasing):
         raise ColumnsError(f"its answer has a {type(index).__name__} that holds no times; keep the index of the frame")
@@ -101,6 +103,8 @@ def _times_of(returned: Any, table: StoredBars) -> Ints | None:
 def _of_index(index: Any, table: StoredBars) -> Ints:
     if hasattr(index, "end_time"):  # periods have no time zone
         return _in_utc(_seconds(times_of_index(index)), table)
+    if table.is_naive and not index.tz:
+        return _in_utc(_seconds(index), table)
     return _seconds(index.tz_convert(None) if index.tz and not table.has_dates else index.tz_localize(None))
 
 
@@ -110,7 +114,7 @@ def _seconds(times: Any) -> Ints:
 
 def _rows(times: Ints, index: Any, table: StoredBars) -> Ints:
     """Return the row for each label. One on a closed day belongs to the bar before it."""
-    local = _on_local_clock(times, table)
+    local = on_local_clock(times, table)
     are_ends = ends_by_frequency(index)
     if look_like_ends(local * NS_PER_S) if are_ends is None else are_ends:
         if table.bar_s < DAY_S:
@@ -130,7 +134,7 @@ def _at_period_ends(times: Ints, index: Any, table: StoredBars) -> Ints:
     if getattr(index, "freq", None) is not None:
         ends = _of_index(index.shift(1), table)
     else:
-        local = _on_local_clock(times, table)
+        local = on_local_clock(times, table)
         if (local % DAY_S).any():
             ends = times + max(spacing(times), table.bar_s)
         else:
@@ -147,7 +151,8 @@ def _last_rows_before(ends: Ints, table: StoredBars) -> Ints:
     return before_next(until, table.times).searchsorted(ends)
 
 
-def _on_local_clock(times: Ints, table: StoredBars) -> Ints:
+def on_local_clock(times: Ints, table: StoredBars) -> Ints:
+    """Return what the clocks of the strategy's zone showed at these times, in s."""
     if table.has_dates or not table.zone:
         return times
     import pyarrow as pa  # noqa: PLC0415 - slow to load, and most strategies have no time zone
@@ -157,5 +162,5 @@ def _on_local_clock(times: Ints, table: StoredBars) -> Ints:
 
 
 def _in_utc(local: Ints, table: StoredBars) -> Ints:
-    nearly = 2 * local - _on_local_clock(local, table)  # the offset may change between the two
-    return local - (_on_local_clock(nearly, table) - nearly)
+    nearly = 2 * local - on_local_clock(local, table)  # the offset may change between the two
+    return local - (on_local_clock(nearly, table) - nearly)

@@ -44,6 +44,8 @@ class StoredBars(NamedTuple):
     zone: str | None = None
     known_at: KnownAt | None = None
     """How the strategy's labels are read: on this zone's clock, and with this meaning if they start periods."""
+    is_naive: bool = False
+    """Whether labels without a zone are on that clock too. Otherwise they are in UTC."""
 
     def cut(self, lo: int, hi: int) -> StoredBars:
         """Return the rows [lo, hi)."""
@@ -83,7 +85,7 @@ class BarStore:
         self.definition = definition
         self._indicators = indicators
         self._series = series
-        self._reading = desk.bar_s, definition.tz, definition.known_at
+        self._reading = desk.bar_s, definition.tz, definition.known_at, definition.is_naive
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
         self.most = self.most_live if desk.is_live else definition.history
         """Number of rows to keep. Only a replay keeps all."""

@@ -111,7 +111,7 @@ def book_yaml(
         has_portfolio = bool(rule)
     votes = bool(mode) or rule in ("", "portfolio_vote")
     text = _text(
-        *_account(name, fitted, archive, shorts_spot=not votes, has_averages=votes or rule == DEFAULT_RULE),
+        *_account(name, fitted, archive, shorts_spot=not votes, has_averages=votes),
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
         *(_limits(fitted, has_portfolio=has_portfolio) if votes else [(NO_LIMITS, "")]),

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from quorum.runs.caveat import Caveat
+    from quorum.runs.remarks import Remarks
 
 FAILED = 1
 """Exit code of a command that ran, and found a fault or left work undone."""
@@ -78,6 +80,13 @@ def emphasize(*lines: str, style: str = "bold") -> None:
 def print_caveats(caveats: Iterable[str]) -> None:
     """Print what to know before quoting a result."""
     emphasize(*caveats, style="bold yellow")
+
+
+def print_remarks(remarks: Remarks, folder: Path) -> None:
+    """Print the weightiest warnings on the result in a folder, what it has assumed, and how to see the rest."""
+    print_caveats(remarks.caveats)
+    if line := remarks.closing_line(f"quorum explain {shlex.quote(str(folder))} --notes"):
+        say(line)
 
 
 def print_table(

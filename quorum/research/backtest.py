@@ -37,6 +37,7 @@ from quorum.runs.caveat import (
     unconfirmed,
     with_allowed,
 )
+from quorum.runs.remarks import Remarks
 from quorum.runs.rundir import RUN_FILES, newest_run
 from quorum.runs.study import STUDY, STUDY_FILES, newest_study
 from quorum.runs.time_span import parse_span
@@ -56,7 +57,8 @@ from quorum.strategies.library import FOLLOWERS, suffix_of
 class CaveatWarning(UserWarning):
     """Warns that a backtest's result could mislead, for example because trading stopped early.
 
-    `backtest` and `sweep` issue this warning. The result's `caveats` has the same sentences, with their codes.
+    `backtest` and `sweep` issue this warning, with the three caveats that weigh most. The result's `caveats` has all,
+    with their codes.
     """
 
 
@@ -162,7 +164,7 @@ def backtest(
     if out is None and callable(rule):
         folder = _renamed(folder, built.name, ended.log_sha256, RUN_FILES)
     run = Run(folder, naming)
-    _warn((*running.unanswered, *run.caveats))
+    _warn((*running.unanswered, *Remarks.of("", run.caveats).shown("run.caveats")))
     return run
 
 
@@ -285,8 +287,9 @@ def sweep(
         files = STUDY_FILES["experiment" if matrix else "sweep"]
         written = _renamed(written, f"{built.name}-sweep", (written / STUDY).read_bytes(), files)
     of_frames = None if caveats is None else marked(built, caveats)
-    swept = Sweep(written, outcomes, significance, of_frames, experiment, naming.zone if naming else None)
-    _warn((*moved, *swept.caveats))
+    zone = naming.zone if naming else None
+    swept = Sweep(written, outcomes, significance, of_frames, experiment, zone, assumed=sweeper.assumed)
+    _warn((*moved, *Remarks.of("", swept.caveats).shown("swept.caveats")))
     return swept
 
 

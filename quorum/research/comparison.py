@@ -22,6 +22,7 @@ from quorum.research.out_of_sample import OutOfSample
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
 from quorum.runs.caveat import Caveat, CaveatSentence
+from quorum.runs.remarks import Remarks, by_weight, warnings_of
 from quorum.schemas.errors import BookError
 
 _SETTINGS = attributes(setting=TEXT, a=TEXT, b=TEXT)
@@ -102,6 +103,7 @@ class Sweep(Displayed):
         results: A `Table` with the settings and metrics of each combination, the best first. Combinations that failed
             or were refused are last, have no metrics, and say why under `failure`.
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
+        notes: Every sentence on the sweep: those caveats, the significance's, and what Quorum has assumed.
         out_of_sample: With `validation`, an `OutOfSample` with what the winners of the training days earned on the test
             days; otherwise None. All other attributes are about the whole period, and so flatter the best combination.
     """
@@ -114,6 +116,7 @@ class Sweep(Displayed):
         of_frames: Sequence[Caveat] | None = None,
         experiment: Experiment | None = None,
         zone: str | None = None,
+        assumed: str = "",
     ) -> None:
         self.significance = significance
         self._outcomes = outcomes
@@ -134,7 +137,9 @@ class Sweep(Displayed):
         self.out_of_sample = OutOfSample(experiment, zone) if experiment and experiment.folds.paths else None
         if of_frames is not None:
             caveats = [each.for_frames() for each in (*of_frames, *caveats)]
-        self.caveats = tuple(map(CaveatSentence.of, caveats))
+        self.caveats = tuple(map(CaveatSentence.of, by_weight(caveats)))
+        self._remarks = Remarks.of(assumed, warnings_of(caveats, "python", significance.caveats))
+        self.notes = self._remarks.in_full()
 
     @property
     def best(self) -> dict[str, Any]:
@@ -158,8 +163,8 @@ class Sweep(Displayed):
     def _parts(self) -> Sequence[str | Table]:
         tested = self.out_of_sample
         unseen = (tested.sentence, tested.splits) if tested else ()
-        judged = self.significance.sentence, *self.significance.caveats
-        return *unseen, *judged, self._how_ranked, *self.caveats, self.results
+        remarks = self._remarks.shown("swept.notes")
+        return *unseen, self.significance.sentence, self._how_ranked, *remarks, self.results
 
 
 def _failure(outcome: SweepOutcome, *, has_frames: bool) -> str | None:

@@ -89,8 +89,10 @@ class Run(Displayed):
         summary: The contents of `summary.json`.
         caveats: Sentences on what could make the result misleading. Read them before you quote a figure. Each also has
             a `code`, `values` and a `remedy`.
-        look_ahead: `"ruled out"` if the strategy's answers were computed from earlier bars alone, `"tested"` if they
-            were only compared with later prices, or `"found"`. None if only models decided, and for a live session.
+        notes: Every sentence on the run: its caveats, what Quorum has assumed, how fills were simulated, and what was
+            done against look-ahead. A printed run shows four lines at most.
+        look_ahead: `"ruled out"` for a built-in rule that reads only bars, `"tested"` if your own strategy passed the
+            tests for look-ahead, or `"found"`. None if only models decided, and for a live session.
 
     Raises:
         ArchiveError: The folder has no finished run.
@@ -105,6 +107,8 @@ class Run(Displayed):
             finalize(self, opened.pop_all().close)
         self.folder, self.book, self.summary = finished
         self.caveats = tuple(map(CaveatSentence.of, self.summary.all_caveats))
+        self._remarks = remarks_of(self.summary, "python")
+        self.notes = self._remarks.in_full()
         check = stored_check(self.summary.run)
         self.look_ahead = check and check.verdict
         self._function_file = _function_file(self.book)  # now, because a notebook's variables go on changing
@@ -312,7 +316,7 @@ class Run(Displayed):
             chart: str | Html = Sketch(self._times, equity, held, self._falls)
         except ArchiveError as error:  # the summary is still worth showing
             chart = str(error)
-        return title, *self.caveats, *remarks_of(summary).assumptions, chart, self.metrics
+        return title, *self._remarks.shown("run.notes"), chart, self.metrics
 
     def _growth(self) -> Growth:
         return Growth.of(self.folder.name, self._days, self.returns["return"].to_numpy())

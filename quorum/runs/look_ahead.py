@@ -11,6 +11,8 @@ from quorum.strategies.library import FOLLOWERS, built_in_name, followed_suffix
 
 LOOK_AHEAD = "look_ahead"
 """The name of the fact in a run's summary, and the code of the refusal."""
+FEWEST_CHANGES = 12
+"""Number of changes of position below which even perfect timing could be chance."""
 
 
 class Foretold(msgspec.Struct, frozen=True):
@@ -26,31 +28,53 @@ class LookAheadCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     """How a run's strategy was checked for look-ahead, and with what result."""
 
     is_recomputed: bool
-    """Whether its answers were computed from earlier bars alone: bar by bar, or again on truncated data."""
+    """Whether its answers were computed from earlier bars: bar by bar, or again without the later ones.
+
+    That says nothing of the numbers that its code holds, such as a fitted model.
+    """
     changes: int
     """How many changes of its targets were compared with the later prices."""
     foretold: Foretold | None = None
     zone: str = ""
     """The time zone of the user's frames, in which their days begin."""
+    is_vectorized: bool = False
+    """Whether it is a function of whole columns, which was called again on truncated ones."""
+    reads_only_bars: bool = False
+    """Whether it is a built-in rule that reads nothing but closed bars."""
 
     @property
     def verdict(self) -> Literal["found", "ruled out", "tested"]:
         """The result in a word or two, for programs."""
         if self.foretold:
             return "found"
-        return "ruled out" if self.is_recomputed else "tested"
+        return "ruled out" if self.reads_only_bars else "tested"
+
+    def in_brief(self) -> str:
+        """Return what was done against look-ahead in a few words, or nothing if it was found or cannot be there."""
+        if self.verdict != "tested":
+            return ""
+        recomputed = "recomputed without later bars" if self.is_vectorized else "run bar by bar"
+        done = [recomputed] * self.is_recomputed + ["tested for foresight"] * (self.changes >= FEWEST_CHANGES)
+        return f"Look-ahead: {', and '.join(done) or 'too few changes of position to test'}."
 
     def statement(self) -> str:
-        """Return how far look-ahead is excluded, or nothing if it was found."""
+        """Return what was done against look-ahead and what could have passed, or nothing if it was found."""
         if self.foretold:
             return ""
-        if self.is_recomputed:
-            return "Look-ahead was ruled out by computing the strategy's answers from earlier bars alone."
-        changes = "its one change" if self.changes == 1 else f"its {self.changes:,} changes"
-        return (
-            "Look-ahead was only tested, because the strategy gets numbers that were made beforehand, such as a column"
-            f" beside the prices: {changes} of position showed no foresight, but a slight leak would pass."
-        )
+        if self.reads_only_bars:
+            return "The built-in rule cannot look ahead: it reads only the bars that have closed."
+
+        done = []
+        if self.is_recomputed and self.is_vectorized:
+            done.append("the function was called again without the later bars at some points, and answered the same")
+        elif self.is_recomputed:
+            done.append("the strategy was shown one bar after the other")
+        if self.changes >= FEWEST_CHANGES:
+            done.append(f"{self.changes:,} changes of position were compared with later prices, and foretold nothing")
+        found = f"Against look-ahead, {'; '.join(done)}. " if done else ""
+        if self.changes < FEWEST_CHANGES:
+            return f"{found}The position changed too seldom to show a leak in numbers that were made beforehand."
+        return f"{found}A slight leak would pass, such as a number that was fitted on these bars."
 
     def caveats(self, book: Book) -> Iterator[Caveat]:
         """Yield the refusal if the targets foretell the prices."""

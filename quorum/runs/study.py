@@ -73,6 +73,8 @@ class Study(msgspec.Struct, frozen=True):
     ending: Ending = "complete"
     has_league: bool = False
     """Whether it is an arena with the file `league.json`. Those of earlier releases have only their rows' cells."""
+    assumed: str = ""
+    """What Quorum chose in the user's place, in one sentence."""
 
     @classmethod
     def read(cls, folder: Path) -> Study:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from quorum.market.frame import Floats, Ints
 from quorum.replay.foresight.crossovers import is_unfinished_crossover
-from quorum.runs.look_ahead import Foretold
+from quorum.runs.look_ahead import FEWEST_CHANGES, Foretold
 from quorum.schemas.base import NS_PER_DAY
 from quorum.strategies.columns.answers import carried
 from quorum.strategies.columns.periods import A_MONDAY_NS, LENGTHS_NS, WEEK_NS
@@ -33,7 +33,7 @@ MOST_AT_STARTS = 0.15
 """A smoothed column follows its period's move only weakly. But no real forecast of a period is this good."""
 MOST_OF_MOMENTUM = 0.15
 """Prices whose own past has this correlation with their future have trends that an honest column can follow."""
-FEW_CHANGES = range(12, 100)
+FEW_CHANGES = range(FEWEST_CHANGES, 100)
 """So few changes cannot reach that bound, and are judged by `_of_few_changes`."""
 NEARLY_ALL = 0.8
 MOST_CHANCE = 5e-4

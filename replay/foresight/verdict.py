@@ -1,4 +1,4 @@
-"""Decides whether a run's targets foretell its prices, and how well look-ahead is excluded if they don't."""
+"""Decides whether a run's targets foretell its prices, and records what was done against look-ahead."""
 
 from contextlib import suppress
 
@@ -8,9 +8,8 @@ from quorum.replay.foresight.history import Tables, TargetHistory
 from quorum.runs.look_ahead import Foretold, LookAheadCheck
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import zone_of
-from quorum.strategies.host.outside_data import holds_outside_data
 from quorum.strategies.host.strategy import StrategyHost
-from quorum.strategies.library import built_in_name
+from quorum.strategies.library import FOLLOWERS, built_in_name
 
 ALWAYS_TESTED_CELLS = 1 << 15
 """Up to so many bars times instruments, the whole test takes a few hundredths of a second."""
@@ -24,18 +23,20 @@ def may_foresee(book: Book) -> bool:
 
 def check_of(book: Book, host: StrategyHost, history: TargetHistory | None, zone: str) -> LookAheadCheck:
     """Test a finished run. `history` is None if it needs no test, and `zone` is that of the user's frames, if any."""
-    inputs = host.inputs
-    has_outside_data = bool(inputs.graph.series) or holds_outside_data(host.definition, inputs.arguments.values())
+    code = book.strategy.code
+    follows_column = code is not None and built_in_name(code) in FOLLOWERS.values()
     own_zone = host.columns.definition.tz if host.columns else None
     tables = history.tables(zone_for(book, zone or own_zone or "")) if history else None
     foretold = None
     if tables and (tables.closes.size <= ALWAYS_TESTED_CELLS or is_suspect(tables)):
         foretold = foretold_by(tables)
     return LookAheadCheck(
-        is_recomputed=not (has_outside_data or foretold),
+        is_recomputed=not follows_column,
         changes=len(changes_of(tables.wanted).rows) if tables else 0,
         foretold=foretold,
         zone=zone,
+        is_vectorized=host.columns is not None,
+        reads_only_bars=code is None or not may_foresee(book),  # the default rule has no file
     )
 
 

@@ -66,40 +66,36 @@ def test_the_same_positions_get_the_same_figures_and_verdict_in_every_form(seed)
         assert run.look_ahead == ("found" if is_leak else "tested"), form
 
 
-def test_a_number_that_was_computed_beforehand_does_not_rule_out_look_ahead():
+def test_look_ahead_is_ruled_out_only_for_a_built_in_rule():
     bars = walk(DAYS, 1)
-    mean = bars.close.mean()
+    rounded_mean = round(float(bars.close.mean()), 1)  # nothing tells it from a number that was typed
 
-    def below(frame, level=50.5):
-        return frame.close < level
+    def verdict_of(**strategy):
+        return api.backtest(bars=bars, **strategy).look_ahead
 
-    def verdict_of(rule, **params):
-        return api.backtest(bars=bars, rule=rule, params=params).look_ahead
-
-    assert verdict_of(below) == "ruled out"
-    assert verdict_of(below, level=0.1 * 3 * 170) == "ruled out"
-    assert verdict_of(below, level=float(mean)) == "tested"
-    assert verdict_of(lambda frame: frame.close < mean) == "tested"
-    assert verdict_of(lambda frame, level=float(mean): frame.close < level) == "tested"
+    assert verdict_of() == verdict_of(rule="sma_cross") == "ruled out"
+    assert verdict_of(rule=lambda frame: frame.close < rounded_mean) == "tested"
+    assert verdict_of(rule=lambda bar, last: 1 - last if bar.close < rounded_mean else last) == "tested"
+    assert verdict_of(signal=bars.close < rounded_mean) == "tested"
 
 
-def test_look_ahead_is_ruled_out_only_for_what_was_computed_from_the_bars():
-    bars = walk(DAYS, 1)
-    lengths = {"slow": 20}
-    made_before = bars.close.rolling(20).mean()
-
-    def average(frame):
-        return frame.close.rolling(lengths["slow"]).mean()
-
-    assert api.backtest(bars=bars, rule=lambda frame: frame.close > average(frame)).look_ahead == "ruled out"
-    assert (
-        api.backtest(bars=bars, rule=lambda bar, last: 1 - last if bar.close > bar.open else last).look_ahead
-        == "ruled out"
-    )
-    assert api.backtest(bars=bars, rule="sma_cross").look_ahead == "ruled out"
-    tested = api.backtest(bars=bars, rule=lambda frame: frame.close > made_before[frame.index])
-    assert tested.look_ahead == "tested"
-    assert "only tested" in str(tested)
+@pytest.mark.parametrize(
+    ("strategy", "done"),
+    [
+        ({"rule": lambda frame: frame.close > frame.open}, "recomputed without later bars, and tested for foresight"),
+        (
+            {"rule": lambda bar, last: 1 - last if bar.close > bar.open else last},
+            "run bar by bar, and tested for foresight",
+        ),
+        ({"rule": lambda frame: frame.close > 0}, "recomputed without later bars"),
+        ({"signal": np.arange(len(DAYS)) // 5 % 2}, "tested for foresight"),
+        ({"signal": np.ones(len(DAYS))}, "too few changes of position to test"),
+    ],
+)
+def test_a_result_says_what_was_done_against_look_ahead_and_no_more(strategy, done):
+    run = api.backtest(bars=walk(DAYS, 1), **strategy)
+    assert f"Look-ahead: {done}." in str(run)
+    assert not [note for note in run.notes if "ruled out" in note]
 
 
 def test_a_model_that_was_fitted_on_all_bars_is_refused_inside_a_function():
@@ -145,7 +141,7 @@ def test_a_daily_filter_without_a_shift_is_found_in_a_function_whichever_bars_ar
     bars = walk(HOURS, seed, 0.008)
     with pytest.raises(api.QuorumError, match="looks ahead"):
         api.backtest(bars=bars, rule=filtered)
-    assert api.backtest(bars=bars, rule=filtered, params={"shift": 1}).look_ahead == "ruled out"
+    assert api.backtest(bars=bars, rule=filtered, params={"shift": 1}).look_ahead == "tested"
 
 
 LEAKS = {

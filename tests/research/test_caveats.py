@@ -43,7 +43,7 @@ def test_an_open_trade_behind_the_return_is_a_caveat_and_has_its_profit() -> Non
 def test_a_small_open_trade_is_shown_but_no_caveat() -> None:
     run = run_of([100, 100, 90, 80, 80, 80, 80, 80, 80, 81], signal=LOSS_THEN_OPEN)
     assert run.caveats == ()
-    assert "still open" in str(run)
+    assert "still open" in run.notes[-1]
 
 
 def test_a_gap_between_the_signal_and_its_fill_is_no_caveat() -> None:
@@ -94,7 +94,7 @@ def test_advice_on_frames_is_spelled_as_python_and_works() -> None:
     (closes,) = run.caveats
     assert closes.startswith("AAA: ")
     assert 'execution={"at": "same_close"}' in closes
-    assert 'venue={"borrow_pct": ...}' in repr(run)
+    assert 'venue={"borrow_pct": ...}' in " ".join(run.notes)
 
     (optimistic,) = backtest(
         bars=bars, signal=[-1] * 30, execution={"at": "same_close"}, venue={"borrow_pct": 1}

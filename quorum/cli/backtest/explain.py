@@ -56,6 +56,9 @@ def explain(
     keep: Annotated[
         bool, typer.Option(help="With --voters: save the voters' contributions in the run and its report.")
     ] = True,
+    notes: Annotated[
+        bool, typer.Option("--notes", help="Show only the warnings, assumptions and notes, but all of them.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Show where a run's profit came from, and whether it is luck.
@@ -85,6 +88,9 @@ def explain(
     from quorum.runs.rundir import BOOK, REPLAYED
 
     folder, session = ctx.with_resource(open_source(source, book))
+    if notes:
+        _print_notes(folder, as_json=as_json)
+        return
     is_run = (folder / BOOK).is_file()
     is_live = is_run and not (folder / REPLAYED).is_file()
     if session or (is_live and voters):
@@ -97,8 +103,7 @@ def explain(
         ignore_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
         _print_orders(folder, orders, silent or [], archive, as_json)
         return
-    if silent:
-        raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
+    _refuse_without_orders(silent)
     choice = read_choice(folder)
     if not is_run:
         ignore_options(ctx, "a sweep, which keeps no logs", "by", "voters", "frictions", "code", "archive")
@@ -124,6 +129,23 @@ def explain(
     if earned:
         _print_earnings(earned, folder if keep else None)
     _print_luck(significance, choice.chosen.name, profit.notes if profit else [])
+
+
+def _refuse_without_orders(silent: list[str] | None) -> None:
+    if silent:
+        raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
+
+
+def _print_notes(folder: Path, *, as_json: bool) -> None:
+    """Print all that a result has to say beside its figures. It reads only the summary."""
+    from quorum.reports.pages.tear_sheet import read_remarks
+
+    remarks = read_remarks(folder)
+    if as_json:
+        print_json(remarks)
+        return
+    print_caveats((*remarks.caveats, *remarks.other_caveats))
+    say(*filter(None, (remarks.assumed, *remarks.assumptions)))
 
 
 def _frictions(

@@ -6,7 +6,7 @@ from pathlib import Path
 from loky import cpu_count
 
 from quorum.cli.model_spending import confirm_estimates
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept, warn
+from quorum.cli.printing import emphasize, fail, interruptible, print_remarks, print_table, say, tell_kept, warn
 from quorum.connectors.models.running_costs import unbudgeted
 from quorum.display.formats import measured, short_labels
 from quorum.replay.process_pool import LocalPool, Pool
@@ -18,6 +18,7 @@ from quorum.research.experiments.outputs import PAGE, run_into
 from quorum.research.experiments.page import shown_metrics
 from quorum.research.experiments.plan import ExperimentPlan
 from quorum.research.experiments.summary import ExperimentSummary
+from quorum.runs.remarks import Remarks
 from quorum.runs.study import newest_study
 
 SHOWN = 10
@@ -52,7 +53,7 @@ def run_matrix(
     left = f"{folder} keeps the finished rows, so repeat the command to resume"
     with interruptible(left), closing(pool_of(ray, workers)) as pool:
         summary, replayed = run_into(folder, plan, folds, pool, cassette)
-    _print(summary)
+    _print(summary, newest_study(folder))
     say(f"{summary.rows:,} rows, {replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far")
     say(newest_study(folder) / PAGE)
     tell_kept(folder, newest_study(folder))
@@ -81,8 +82,7 @@ def _estimate(plan: ExperimentPlan, folds: Folds, cassette: Path) -> None:
         )
 
 
-def _print(summary: ExperimentSummary) -> None:
-
+def _print(summary: ExperimentSummary, folder: Path) -> None:
     metrics = shown_metrics(summary)
     best = summary.ranking[:SHOWN]
     rows = []
@@ -98,5 +98,5 @@ def _print(summary: ExperimentSummary) -> None:
         say(how_ranked(summary.matrix.rank_by))
     if not all(one.is_proved for one in best):
         say(HOW_PROVED)
-    print_caveats(summary.caveats)
+    print_remarks(Remarks.of(summary.assumed, summary.caveats), folder)
     say(*(f"{count:,} failed: {why}" for why, count in list(summary.failures.items())[:SHOWN]))

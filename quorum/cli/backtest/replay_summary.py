@@ -6,7 +6,7 @@ from pathlib import Path
 
 import typer
 
-from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell, tell_kept, warn
+from quorum.cli.printing import emphasize, print_remarks, print_table, say, tell, tell_kept, warn
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
@@ -87,16 +87,13 @@ def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> Non
         result = result_of(Measured.read(RunDir(folder, is_trusted=True), book, summary))
         print_table(("", "this book", "buy and hold"), (*_rows(result, summary), *_cost_rows(result.costs)))
         emphasize(result.luck.sentence)
-        say(*filter(None, [result.luck.note]))
-    remarks = remarks_of(summary, "terminal")
-    print_caveats(remarks.caveats)
-    say(*remarks.other_caveats, *remarks.assumptions)
+    print_remarks(remarks_of(summary, "terminal"), folder)
+
     timing = summary.timing
     digest = summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"
-    say(f"{summary.run['journal_entries']:,} events in {speed}{digest}")
-    if summary.log != "full":
-        say(f"{NOT_AUDITABLE[summary.log].capitalize()}.")
+    audit = "" if summary.log == "full" else f". {NOT_AUDITABLE[summary.log].capitalize()}."
+    say(f"{summary.run['journal_entries']:,} events in {speed}{digest}{audit}")
 
 
 def _rows(result: RunResult, summary: Summary) -> Iterator[tuple[str, ...]]:

@@ -11,7 +11,7 @@ import typer
 from quorum.books.overrides import overruled_by_sweep, variations
 from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.overwriting import Force, users_word
-from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept, warn
+from quorum.cli.printing import emphasize, fail, interruptible, print_remarks, print_table, say, tell_kept, warn
 from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -124,7 +124,7 @@ def sweep(
     with interruptible(f"nothing was written to {folder}"), closing(pool):
         outcomes, significance, is_interrupted, _ = sweeper.run_into(folder, pool, _print_screened)
 
-    _print(outcomes, significance)
+    _print(outcomes, significance, sweeper.assumed, newest_study(folder))
     say(newest_study(folder) / PAGE)
     tell_kept(folder, newest_study(folder), (*STUDY_FILES["sweep"], f"{UNFINISHED}/{BACKTESTS}"))
     if is_interrupted:
@@ -141,9 +141,10 @@ def _print_screened(outcomes: Sequence[SweepOutcome]) -> None:
     say("")
 
 
-def _print(outcomes: Sequence[SweepOutcome], significance: Significance) -> None:
+def _print(outcomes: Sequence[SweepOutcome], significance: Significance, assumed: str, folder: Path) -> None:
     """Print the significance, the best settings, the settings without effect, and the failures."""
     from quorum.reports.measures.sweep_outcomes import HOW_PROVED, how_ranked, ranked, sweep_caveats
+    from quorum.runs.remarks import Remarks
 
     best = ranked(each for each in outcomes if not each.error)[:SHOWN]
     emphasize(significance.sentence)
@@ -153,7 +154,7 @@ def _print(outcomes: Sequence[SweepOutcome], significance: Significance) -> None
         say(how_ranked())
     if not all(each.is_proved for each in best):
         say(HOW_PROVED)
-    print_caveats((*significance.caveats, *sweep_caveats(outcomes)))
+    print_remarks(Remarks.of(assumed, sweep_caveats(outcomes, significance.caveats)), folder)
     say(*sorted({f"failed: {each.error}" for each in outcomes if each.error}))
 
 

@@ -1,19 +1,24 @@
-"""Says what a run has only assumed about its instruments, and which of their imported data it has not used.
+"""Says what a run has only assumed: its cash, its costs and its instruments' terms. Also names unused data.
 
-Most of that is ordinary, and becomes a note. What is likely to make the result wrong becomes a caveat.
+What decides the figures goes into one line, and the details become notes. What is likely to make the result wrong
+becomes a caveat.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from quorum.display.formats import number
 from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.runs.caveat import Caveat, Remedy
+from quorum.schemas.base import venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.costs import Fees
+from quorum.schemas.book.strategy import DEFAULT_RULE
 
 MAX_NAMED = 3
 MAX_GROUPS = 4
+MAX_GROUPS_IN_LINE = 2
+_DECIDING_TERMS = {"kind", "currency", "multiplier", "lot_size"}
 FEW_DAYS = 30
 """Number of daily returns below which annual ratios say little."""
 Unused = Mapping[str, Sequence[str]]
@@ -26,6 +31,60 @@ _WHY_UNUSED = {
     "series": "the strategy reads none",
     "actions": "they apply only to spot",
 }
+
+
+def assumed_line(book: Book, run_notes: Iterable[Caveat] = (), *, has_simulated_fills: bool = True) -> str:
+    """Return a sentence that names what Quorum chose in the user's place, or nothing if the user has stated it all.
+
+    Those of a run's notes that belong in it have their words in the value `in_brief`.
+    """
+    clauses = []
+    if not book.is_stated("cash"):
+        clauses.append(f"{book.cash:,f} {book.currency} of cash")
+    if book.strategy.rule == DEFAULT_RULE and not book.is_stated("strategy.rule"):
+        clauses.append(f"the rule {DEFAULT_RULE}")
+    if has_simulated_fills:
+        clauses += _default_costs(book)
+    clauses += filter(None, (note.values.get("in_brief") for note in run_notes))
+    clauses += _assumed_terms(book)
+    return f"Assumed: {'; '.join(clauses)}." if clauses else ""
+
+
+def is_cost_stated(book: Book, instrument: Instrument, name: str) -> bool:
+    """Return whether the user has stated a cost, such as `taker_bps`, for an instrument, its venue or the book."""
+    places = (place for place in (instrument.id, venue_of(instrument.id)) if place in book.venue.fees)
+    return book.is_stated(f"venue.{name}") or any(book.is_stated(f"venue.fees.{place}.{name}") for place in places)
+
+
+def _default_costs(book: Book) -> Iterator[str]:
+    traded = [each for each in book.instruments if each.traded]
+
+    # A stated fee per share or contract turns the default fee off.
+    unpriced = [x for x in traded if book.venue.at(x.id).taker_bps and not is_cost_stated(book, x, "taker_bps")]
+    if unpriced:
+        whose = f" for {_symbols(unpriced)}" * (len(unpriced) < len(traded))
+        yield f"a fee of {book.venue.at(unpriced[0].id).taker_bps:g} bps{whose}"
+    if book.venue.slippage_bps and not book.is_stated("venue.slippage_bps"):
+        yield f"slippage of {book.venue.slippage_bps:g} bps"
+
+
+def _assumed_terms(book: Book) -> Iterator[str]:
+    """Yield the guessed terms that decide what a position is worth and how it is rounded."""
+    alike: dict[str, list[Instrument]] = {}
+    for each in book.instruments:
+        deciding = {"kind", "lot_size"} if each.multiplier == 1 and each.kind == "spot" else _DECIDING_TERMS
+        guessed = deciding.intersection(each.assumed) if each.traded else ()
+        if guessed:
+            words = ", ".join(text for name, text in _in_words(each, book).items() if name in guessed)
+            alike.setdefault(words, []).append(each)
+    if len(alike) > MAX_GROUPS_IN_LINE:
+        yield f"the terms of {sum(map(len, alike.values())):,} instruments"
+    else:
+        yield from (f"{words} for {_symbols(instruments)}" for words, instruments in alike.items())
+
+
+def _symbols(instruments: Sequence[Instrument]) -> str:
+    return _named([each.id.removesuffix(f"@{venue_of(each.id)}") for each in instruments])
 
 
 def notes(book: Book, unused: Unused) -> Iterator[Caveat]:
@@ -79,17 +138,10 @@ def caveats(book: Book, unused: Unused) -> Iterator[Caveat]:
         )
 
 
-def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve) -> Iterator[str]:
+def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve, *, has_simulated_fills: bool) -> Iterator[str]:
     """Yield what the simulated exchange charged, what the stops cost, and what the figures leave out."""
-    venue = book.venue
-    maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"
-    share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
-    text = (
-        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.latency_ms} ms latency each way, {share}."
-    )
-    if others := [f"{name} {value:g}" for name in _OTHER_COSTS if (value := getattr(venue, name))]:
-        text += f" Other costs: {', '.join(others)}."
-    yield text + " venue.fees sets other costs for some instruments." * bool(venue.fees)
+    if has_simulated_fills:
+        yield _of_simulation(book, trading)
     if kinds := trading.stop_fills:
         cost = float(trading.stop_cost)
         slippage = float(trading.stop_slippage)
@@ -98,10 +150,25 @@ def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve) -> Iterator[
             fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"
         yield (
             f"{fills} cost {number(cost)} {book.currency} against the trigger: {number(slippage)} slippage, and"
-            f" {number(cost - slippage)} because the price ran past it (see venue.stop_overrun_pct)."
+            f" {number(cost - slippage)} because the price ran past it"
+            f"{' (see venue.stop_overrun_pct)' * has_simulated_fills}."
         )
     if (days := len(curve.daily)) < FEW_DAYS and not curve.is_stopped:
         yield f"With {'one daily return' if days == 1 else f'{days} daily returns'}, annual figures say little."
+
+
+def _of_simulation(book: Book, trading: RoundTripBuilder) -> str:
+    venue = book.venue
+    terms = [f"{venue.taker_bps:g} bps taker fee"]
+    if trading.maker_fills:
+        terms.append(f"{venue.maker_bps:g} bps maker fee")
+    terms.append(f"{venue.latency_ms} ms latency each way")
+    terms.append("any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume")
+
+    text = f"Simulated fills: {', '.join(terms)}."
+    if others := [f"{name} {value:g}" for name in _OTHER_COSTS if (value := getattr(venue, name))]:
+        text += f" Other costs: {', '.join(others)}."
+    return text + " venue.fees sets other costs for some instruments." * bool(venue.fees)
 
 
 def _in_words(instrument: Instrument, book: Book) -> dict[str, str]:

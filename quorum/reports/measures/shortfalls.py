@@ -145,7 +145,7 @@ class Shortfalls:
             yield from self._of_unfilled(book)
             yield from self._of_entries(has_traded=has_traded)
             yield from _of_predictions(book)
-        yield from self._of_portfolio()
+        yield from self._of_portfolio(book)
 
     def _of_own_rule(self) -> Iterator[Caveat]:
         """Yield where a rule may not have done what its author expects."""
@@ -247,7 +247,7 @@ class Shortfalls:
                 max_volume_pct=book.venue.max_volume_pct,
             )
 
-    def _of_portfolio(self) -> Iterator[Caveat]:
+    def _of_portfolio(self, book: Book) -> Iterator[Caveat]:
         """Yield where a run differs from the weights of its portfolio."""
         for limit, count in sorted(self._scaled.items()):
             finding = "Times that {limit} scaled the portfolio or its purchases down: {count:,}"
@@ -266,7 +266,8 @@ class Shortfalls:
             yield Caveat.of(
                 "unfilled",
                 "Weights that had no position at the next rebalance: {count:,}. They were less than a lot, refused,"
-                " voted down, not filled yet or not listed",
+                + " voted down," * bool(book.analysts.models)
+                + " not filled yet or not listed",
                 "see weights.csv and `quorum why RUN --at TIME`",
                 count=self._unheld,
             )

@@ -15,6 +15,7 @@ from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.swings import Swings
 from quorum.runs.caveat import Caveat, RefusedRunError
+from quorum.runs.remarks import warnings_of
 from quorum.runs.swept_books import SweptRow
 from quorum.runs.trial_log import LoggedTrial
 from quorum.schemas.base import Event
@@ -242,9 +243,9 @@ def sweep_caveat_records(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
     yield from of_ranking(ranked(outcomes))
 
 
-def sweep_caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
-    """Yield the sentences of `sweep_caveat_records`."""
-    return map(str, sweep_caveat_records(outcomes))
+def sweep_caveats(outcomes: Sequence[SweepOutcome], of_significance: Iterable[str] = ()) -> list[str]:
+    """Return the sentences of `sweep_caveat_records` and those of the sweep's test for luck, by weight."""
+    return warnings_of(sweep_caveat_records(outcomes), "terminal", of_significance)
 
 
 _Level = float | Literal["price", "other"]

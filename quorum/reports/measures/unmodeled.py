@@ -153,11 +153,14 @@ def assumed_payments(
     if stocks := {each.instrument.id: "" for each in markets if each.lacks_dividends and not each.is_raw}:
         finding = "Assumed for {instruments}: the prices include any dividends"
         remedy = Remedy(f"If they do not, {_ACTIONS.text}", for_frames=f"If they do not, {_ACTIONS.for_frames}")
-        yield Caveat.of("assumed", finding, remedy, instruments=_listed(stocks))
+        yield Caveat.of(
+            "assumed", finding, remedy, instruments=_listed(stocks), in_brief="prices that include dividends"
+        )
     pairs = [each.instrument.id for each in markets if each.is_held_long and each.kind == "forex"]
     if not book.venue.interest and (free := {name: "" for name in pairs if not book.venue.at(name).has_swaps}):
         remedy = Remedy("To pay or earn one, set {setting}", "venue.swap_long_pct")
-        yield Caveat.of("assumed", "Assumed for {instruments}: no overnight swap", remedy, instruments=_listed(free))
+        finding = "Assumed for {instruments}: no overnight swap"
+        yield Caveat.of("assumed", finding, remedy, instruments=_listed(free), in_brief="no overnight swap")
 
 
 def _markets(book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted) -> list[_Market]:

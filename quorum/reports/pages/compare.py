@@ -14,7 +14,7 @@ from quorum.ledger.money import CONTEXT
 from quorum.projection.wording.values import shown
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.measures.own_time import FIRST_SIGNAL
-from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
+from quorum.reports.pages.results import Ended, Results, Summary, Unlogged, Values, read_results
 from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import SUMMARY, RunDir, open_run
@@ -45,13 +45,10 @@ class Finished(NamedTuple):
                 f" session, `quorum compare {folder}` alone compares it with its backtest, and its lake has metrics"
                 " from the first price on"
             )
-        try:
-            data = path.read_bytes()
-            if msgspec.json.decode(data, type=Ended).log == "none":
-                raise ArchiveError(f"{folder}: a run without a log has no metrics; replay it without --log none")
-            return cls(folder, book, msgspec.json.decode(data, type=Summary))
-        except (OSError, *UNREADABLE) as error:
-            raise ArchiveError(f"{path}: not a valid summary: {error}") from None
+        summary = _decoded(path)
+        if isinstance(summary, Unlogged):
+            raise ArchiveError(f"{folder}: a run without a log has no metrics; replay it without --log none")
+        return cls(folder, book, summary)
 
     def as_replayed(self) -> Book:
         """Return the book with the period that was replayed, whether the book or an option has stated it."""
@@ -78,6 +75,21 @@ class Finished(NamedTuple):
     def caveats(self) -> tuple[str, ...]:
         """What to know before quoting a figure."""
         return tuple(map(str, self.summary.all_caveats))
+
+
+def read_summary(folder: Path) -> Summary | Unlogged:
+    """Read the summary of a finished run, with or without a log. Raises ArchiveError."""
+    return _decoded(open_run(folder).root / SUMMARY)
+
+
+def _decoded(path: Path) -> Summary | Unlogged:
+    try:
+        data = path.read_bytes()
+        if msgspec.json.decode(data, type=Ended).log == "none":
+            return msgspec.json.decode(data, type=Unlogged)
+        return msgspec.json.decode(data, type=Summary)
+    except (OSError, *UNREADABLE) as error:
+        raise ArchiveError(f"{path}: not a valid summary: {error}") from None
 
 
 class MetricPair(msgspec.Struct, frozen=True):

@@ -11,7 +11,6 @@ from quorum.market.frame import Floats
 from quorum.reports.league.entrants import Entrant, entrants_of
 from quorum.reports.league.table import League, league_of
 from quorum.reports.measures import assumptions
-from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.caveats.data import cold_start, of_lake, of_missed_rebalances, of_series
 from quorum.reports.measures.caveats.fills import of_exchange
 from quorum.reports.measures.caveats.trading import debt_caveats, final_debt, of_trading
@@ -46,6 +45,7 @@ from quorum.reports.measures.venue_actions import ActionsOfRun, Derivatives, cor
 from quorum.runs.caveat import Caveat, Reader, marked
 from quorum.runs.log import JOURNAL, LogMode, NoLog
 from quorum.runs.look_ahead import stored_check
+from quorum.runs.remarks import by_weight
 from quorum.runs.rundir import Prices, RunDir
 from quorum.runs.stored_caveats import as_record, frame_caveats
 from quorum.runs.trial_log import LoggedTrial, trial_of
@@ -89,6 +89,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """Total return of the same trades at pessimistic prices; null if no bar left the price of a fill in doubt."""
     decided_by: str = ""
     """Who made the decisions, in one sentence; empty if the book asks no models."""
+    assumed: str = ""
+    """What Quorum chose in the user's place, such as the cash and the fee, in one sentence; empty if nothing."""
     caveats: tuple[str, ...] = ()
     """What to know before quoting a figure, the most important first."""
     caveat_records: tuple[Caveat, ...] = ()
@@ -226,12 +228,14 @@ def read_results(
     ends = EquityEnds(marks.equity.item(0), marks.equity.item(-1))
     still_open = OpenTrades.of(book, trading, prices, activity.nets)
     of_log = (*debts, *still_open.caveats, *trading.slippage.caveats())
+    has_simulated_fills = _is_simulated(book, facts) and watch.halts.has_traded
+    of_figures = assumptions.of_figures(book, trading, curve, has_simulated_fills=has_simulated_fills)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), ends, orders, votes, facts, of_log),
         log=run.log_mode(),
         open_trades=len(trading.open()),
         unrealised_pnl={x.instrument: float(trading.unrealised(x.instrument, prices)) for x in trading.open()},
-        assumptions=(*assumptions.of_figures(book, trading, curve), *still_open.notes),
+        assumptions=(*of_figures, *still_open.notes),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
         buy_and_hold=measure(CURVE_METRICS, period.curve(held, period.held_by_bar(held), held)),
         max_drawdown=fall
@@ -258,6 +262,11 @@ def unlogged(
     ends = EquityEnds(float(book.cash), equity)
     fields = _ended(book, watch, closes.sampled, span, ends, orders, None, facts, final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
+
+
+def _is_simulated(book: Book, facts: dict[str, Any]) -> bool:
+    """Return whether a run's fills are simulated. A backtest's are, whatever accounts its book names."""
+    return not ("session" in facts and book.accounts)
 
 
 def _own_time(book: Book, watch: TradingWatch, closes: Closes, facts: dict[str, Any]) -> OwnTime:
@@ -292,6 +301,7 @@ def _ended(
     noted = facts.get("unmodeled", {})
     faults = msgspec.convert(facts.get(PRICE_FAULTS, {}), dict[str, list[PriceFault]])
     check = stored_check(facts)
+    is_simulated = _is_simulated(book, facts)
     has_texts = any(each["kind"] in ("news", "tweets") for each in facts.get("archive", ()))
     found: Iterable[Caveat] = (
         *[PARTIAL] * bool(facts.get("interrupted")),
@@ -302,7 +312,7 @@ def _ended(
         *of_percents(book, watch.surprises),
         *first_caveats,
         *of_columns(facts.get("doubted_columns", ())),
-        *of_trading(book, watch, orders, questions, span),
+        *of_trading(book, watch, orders, questions, span, is_simulated=is_simulated),
         *watch.surprises.caveats(book, prices),
         *unmodeled(book, watch, prices, noted, faults, has_texts=has_texts),
         *assumptions.caveats(book, facts.get("unused", {})),
@@ -318,10 +328,11 @@ def _ended(
     )
     notes: Iterable[Caveat] = (
         *assumptions.notes(book, facts.get("unused", {})),
-        *assumed_payments(book, watch, prices, noted),
-        *overnight_rates(book, watch),
+        *(assumed_payments(book, watch, prices, noted) if is_simulated else ()),
+        *(overnight_rates(book, watch) if is_simulated else ()),
         *guessed_bars_note(equity, facts),
     )
+    assumed = assumptions.assumed_line(book, notes, has_simulated_fills=is_simulated and watch.halts.has_traded)
 
     # Someone who has passed frames has imported nothing, and changes settings with keywords.
     reader: Reader = "terminal"
@@ -330,7 +341,7 @@ def _ended(
         found = map(Caveat.for_frames, found)
         notes = map(Caveat.for_frames, notes)
 
-    first, others = most_important(marked(book, found))
+    caveats = by_weight(marked(book, found))
     return {
         "book": book.name,
         "currency": book.currency,
@@ -344,8 +355,9 @@ def _ended(
         "end_equity": equity.end,
         "pessimistic_return_pct": pessimistic_pct,
         "decided_by": decided_by(book, questions),
-        "caveats": tuple(each.sentence(reader) for each in (*first, *others)),
-        "caveat_records": (*first, *others),
+        "assumed": assumed,
+        "caveats": tuple(each.sentence(reader) for each in caveats),
+        "caveat_records": tuple(caveats),
         "notes": tuple(each.sentence(reader) for each in notes),
         "stopped": watch.halts.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from quorum.display.formats import NOTHING, measured, number, percent
 from quorum.reports.luck.significance import LIMITS, Significance, explained
+from quorum.reports.measures.assumptions import assumed_line
 from quorum.reports.measures.sweep_outcomes import (
     HOW_PROVED,
     SweepOutcome,
@@ -17,6 +18,7 @@ from quorum.reports.measures.sweep_outcomes import (
 from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import STOPPED, sweep_charts
+from quorum.runs.remarks import Remarks
 from quorum.schemas.book.book import Book
 
 MAX_ROWS = 500
@@ -47,7 +49,7 @@ class SweepPage(NamedTuple):
     title: str
     facts: Sequence[str]
     conclusions: Sequence[str]
-    caveats: Sequence[str]
+    remarks: Remarks
     charts: Sequence[Chart]
     chart_caption: str
     significance: Significance | None
@@ -85,7 +87,7 @@ def write_sweep_page(book: Book, outcomes: Sequence[SweepOutcome], significance:
         title=f"{len(outcomes)} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
         facts=["Quorum sweep", f"book {book.name}"],
         conclusions=[significance.sentence],
-        caveats=[*significance.caveats, *sweep_caveats(outcomes)],
+        remarks=Remarks.of(assumed_line(book), sweep_caveats(outcomes, significance.caveats)),
         charts=sweep_charts(with_figures(outcomes)) if done else [],
         chart_caption=f"{STOPPED} The run stopped trading early, or never traded; the table says which."
         * bool(stopped),

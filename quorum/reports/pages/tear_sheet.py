@@ -4,7 +4,7 @@ The terminal, `report.html` and the web UI all show what `result_of` returns, an
 needs the run's market data, so the web UI can show it before it has read the log.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -16,7 +16,6 @@ from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.projection.timeframes import Timeframe
 from quorum.reports.luck.significance import Finding
-from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import Falls, monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
 from quorum.reports.measures.own_time import OwnTime
@@ -24,12 +23,14 @@ from quorum.reports.measures.trades import PositionChange
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
-from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.compare import Finished, read_summary
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.caveat import Reader
 from quorum.runs.look_ahead import stored_check
+from quorum.runs.remarks import Remarks, warnings_of
 from quorum.runs.rundir import Prices, RunDir
+from quorum.runs.study import STUDY, Study
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -83,15 +84,6 @@ class Luck(msgspec.Struct, frozen=True):
     sentence: str
     note: str
     """Empty if the finding does not depend on the number of trials."""
-
-
-class Remarks(msgspec.Struct, frozen=True):
-    """What to know before quoting a figure. Text in backticks is a command or a setting."""
-
-    caveats: list[str]
-    """The few that matter most."""
-    other_caveats: list[str]
-    assumptions: list[str]
 
 
 class RunResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -296,7 +288,7 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
             failed = sum(sum(each.failed.values()) for each in models)
             bill_usd = float(sum(each.cost_usd for each in models))
             verdicts = f"{sum(each.verdicts for each in models):,} verdicts" + f", {failed:,} failed" * (failed > 0)
-    if futures := summary.derivatives:
+    if (futures := summary.derivatives) and (futures.funding_payments or futures.funding_paid):
         yield cost("Funding", futures.funding_paid, f"{futures.funding_payments:,} payments")
     for reason, amount in (summary.overnight or {}).items():
         yield cost(reason.capitalize(), amount, "received" * (amount < 0))
@@ -321,9 +313,19 @@ def _luck(run: Measured, days: TradingDays) -> Luck:
 
 
 def remarks_of(summary: Summary | Unlogged, reader: Reader = "page") -> Remarks:
-    """Return a run's caveats, the most important apart from the rest, and its assumptions."""
-    first, others = ([each.sentence(reader) for each in part] for part in most_important(summary.all_caveats))
-    return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
+    """Return what is said beside a run's figures, and what is kept for those who ask."""
+    check = stored_check(summary.run)
+    assumed = f"{summary.assumed} {check.in_brief() if check else ''}".strip()
+    details = summary.decided_by, *summary.notes, *_facts(summary)
+    return Remarks.of(assumed, warnings_of(summary.all_caveats, reader), details)
+
+
+def read_remarks(folder: Path) -> Remarks:
+    """Return the remarks on the run, sweep or experiment in a folder, for the terminal. Raises ArchiveError."""
+    if (folder / STUDY).is_file():
+        study = Study.read(folder)
+        return Remarks.of(study.assumed, study.caveats)
+    return remarks_of(read_summary(folder), "terminal")
 
 
 def _facts(summary: Summary | Unlogged) -> Iterator[str]:
@@ -334,14 +336,21 @@ def _facts(summary: Summary | Unlogged) -> Iterator[str]:
         yield from summary.assumptions
         if trips := summary.risk.breakers:
             yield f"Breakers that tripped: {', '.join(f'{rule} {count:,}' for rule, count in trips.items())}."
-    if (futures := summary.derivatives) and (futures.liquidations or futures.settlements):
-        yield f"Liquidations: {futures.liquidations:,}; settlements at expiry: {futures.settlements:,}."
+    if futures := summary.derivatives:
+        yield _counted({"liquidations": futures.liquidations, "settlements at expiry": futures.settlements})
     if met := summary.corporate_actions:
-        received = f"{met.dividends:,}, worth {met.dividends_received:,.2f} {summary.currency}"
-        yield f"Dividends: {received}; splits: {met.splits:,}; delistings: {met.delistings:,}."
+        if met.dividends:
+            yield f"Dividends: {met.dividends:,}, worth {met.dividends_received:,.2f} {summary.currency}."
+        yield _counted({"splits": met.splits, "delistings": met.delistings})
     now, earlier = _model_bills(summary)
     if now or earlier:
         yield f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs."
+
+
+def _counted(counts: Mapping[str, int]) -> str:
+    """Return a sentence with the counts that are not 0, or nothing if all are."""
+    listed = "; ".join(f"{name}: {count:,}" for name, count in counts.items() if count)
+    return listed and f"{listed.capitalize()}."
 
 
 def _drawdown(run: Measured, days: TradingDays) -> str:

@@ -52,7 +52,7 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
     ]
     significance = f"{summary.conclusion} {summary.out_of_sample}".strip()
     ending = ending_of([bool(each.error) for each in runner.outcomes.values()])
-    Study("experiment", significance, summary.caveats, ranking, ending=ending).write(folder)
+    Study("experiment", significance, summary.caveats, ranking, ending=ending, assumed=summary.assumed).write(folder)
     (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
 
 

@@ -9,6 +9,7 @@ from quorum.reports.pages.figures import Line, ReturnsChart
 from quorum.reports.pages.sweep_page import MAX_ROWS, Cell, PageTable, SweepPage, ranking_table
 from quorum.research.experiments.scoring import DRAWDOWN, Metrics
 from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, RankingLine, SplitResult
+from quorum.runs.remarks import Remarks
 
 _CHAINS = (
     "Each split chooses on its training days alone. Each test window starts without a position, with indicators warmed"
@@ -45,7 +46,7 @@ def page_of(summary: ExperimentSummary, lines: list[Line]) -> SweepPage:
         title=f"{len(summary.ranking):,} candidates in {summary.rows:,} rows",
         facts=["Quorum experiment", summary.name, f"${number(float(summary.spent_usd))} spent on models"],
         conclusions=[summary.conclusion, summary.out_of_sample],
-        caveats=summary.caveats,
+        remarks=Remarks.of(summary.assumed, summary.caveats),
         charts=[ReturnsChart(lines)] if lines else [],
         chart_caption=_FIRST_DRAW * is_repeated,
         significance=summary.significance,

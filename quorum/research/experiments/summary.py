@@ -15,6 +15,7 @@ from quorum.display.formats import day, number, parse_iso, percent
 from quorum.market.frame import Floats
 from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
+from quorum.reports.measures.assumptions import assumed_line
 from quorum.reports.measures.caveats.settings import of_intervals
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, of_ranking, of_refused_rows
 from quorum.reports.measures.trading_days import returns_per_year
@@ -26,6 +27,7 @@ from quorum.research.experiments.plan import Window, drawn
 from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import CombinedScore, Metrics, chained, mean_of, winner
 from quorum.runs.caveat import Caveat, Remedy
+from quorum.runs.remarks import warnings_of
 from quorum.schemas.base import NS_PER_DAY
 
 MAX_WINDOWS_NAMED = 3
@@ -58,6 +60,8 @@ class ExperimentSummary(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     conclusion: str
     out_of_sample: str
+    assumed: str = ""
+    """What Quorum chose in the user's place, in one sentence."""
     caveats: list[str]
     significance: Significance | None
     rows: int
@@ -87,15 +91,13 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
     failures = Counter(sorted(outcome.error for outcome in runner.outcomes.values() if outcome.error))
     no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
+    uncoded = *(significance.caveats if significance else ()), *runner.caveats()
     return ExperimentSummary(
         name=plan.name,
         conclusion=significance.sentence if significance else no_winner,
         out_of_sample=out_of_sample(paths, median),
-        caveats=[
-            *(significance.caveats if significance else ()),
-            *map(str, caveats_of(runner, folds, found)),
-            *runner.caveats(),
-        ],
+        assumed=_assumed(runner, found.ranking),
+        caveats=warnings_of(caveats_of(runner, folds, found), "terminal", uncoded),
         significance=significance,
         rows=len(runner.outcomes),
         failures=dict(failures.most_common()),
@@ -106,6 +108,12 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         splits=splits,
         ranking=list(map(_entry, found.ranking)),
     )
+
+
+def _assumed(runner: Runner, ranking: Sequence[CombinedScore]) -> str:
+    """Return what was assumed for the best candidate that has figures. The books of a matrix may differ in that."""
+    best = next((one.candidate for one in ranking if one.metrics), None)
+    return assumed_line(runner.plan.book(best)) if best else ""
 
 
 def _entry(one: CombinedScore) -> RankingLine:

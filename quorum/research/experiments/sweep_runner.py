@@ -19,6 +19,7 @@ from quorum.replay.process_pool import GradualPool, LocalPool, Pool
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
 from quorum.reports.luck.significance import Significance
+from quorum.reports.measures.assumptions import assumed_line
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, ranked, refuse_if_none_is_left, sweep_caveats
 from quorum.reports.pages.choice import NO_RESULT, choice_of_sweep, write_choice
 from quorum.reports.pages.sweep import outcome_columns
@@ -90,6 +91,7 @@ class Sweeper:
 
     Attributes:
         books: The book of each setting.
+        assumed: What Quorum chose for them in the user's place, in one sentence.
     """
 
     def __init__(
@@ -128,6 +130,7 @@ class Sweeper:
             except BookError as error:
                 values = ", ".join(f"{place} {value}" for place, value in setting.items())
                 raise BookError(f"{error} (with {values})") from None
+        self.assumed = assumed_line(self.books[0])
         shared = archive_settings(self.books[0])
         if any(archive_settings(book) != shared for book in self.books):
             raise BookError(
@@ -285,9 +288,14 @@ class Sweeper:
         outcomes = swept.outcomes
         ending = "unfinished" if swept.is_interrupted else ending_of([bool(each.error) for each in outcomes])
         rows = ranked(outcomes)
-        caveats = [*swept.significance.caveats, *sweep_caveats(outcomes)]
         return Study(
-            "sweep", swept.significance.sentence, caveats, [*map(_study_row, rows)], not self._has_function, ending
+            "sweep",
+            swept.significance.sentence,
+            sweep_caveats(outcomes, swept.significance.caveats),
+            [*map(_study_row, rows)],
+            is_replayable=not self._has_function,
+            ending=ending,
+            assumed=self.assumed,
         )
 
 

@@ -183,13 +183,14 @@ class BarTimes:
         flat_bars = active[0] - stated[0]
         longest_pause = np.diff(active, append=stated[-1]).max()
         if flat_bars > max(longest_pause, MOST_FLAT_SHARE * (len(values) - stated[0]), FEWEST_FLAT_BARS):
+            label = self._labels.at(active[:1]).first()
             yield Caveat.of(
                 "flat_start",
                 "{name} is 0 for its first {bars:,} bars, and the figures count that time, also those of buy and hold",
-                "If that is a warm-up, leave out the rows before {label}, or pass a function as `rule=`",
+                f"If that is a warm-up, leave out the rows before {label}, or pass a function as `rule=`",
                 name=name,
                 bars=flat_bars,
-                label=self._labels.at(active[:1]).first(),
+                label=label,
             )
 
     def _unlisted(self, weights: Floats, name: str) -> Iterator[Caveat]:

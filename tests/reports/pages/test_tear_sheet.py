@@ -1,4 +1,4 @@
-"""What a run's result says about luck, and which caveats it puts first."""
+"""What a run's result says about luck."""
 
 import json
 import math
@@ -6,18 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.pages.tear_sheet import read_tear_sheet
-from quorum.runs.caveat import Caveat
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
-
-
-def test_a_grave_caveat_is_never_folded_away() -> None:
-    grave = [Caveat("look_ahead", f"Run {n}") for n in range(4)]
-    plain = [Caveat("missing_prices", name) for name in ("One", "Two", "Three")]
-    assert most_important([*plain, *grave]) == (grave, plain)
-    assert most_important([*plain, grave[0]]) == ([grave[0], *plain[:2]], plain[2:])
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@
 import { h } from "reports/lib/dom.js";
 import * as format from "reports/lib/format.js";
 import { adjust, current, go, refresh, url } from "reports/lib/route.js";
-import { button, caption, card, caveats, heading, name, prose, select, table } from "reports/parts/basics.js";
+import { button, caption, card, caveats, folded, heading, name, prose, select, table } from "reports/parts/basics.js";
 import { tint } from "reports/parts/heat-map.js";
 import { callsCard, chosenRow, leagueCard } from "reports/parts/league.js";
 import { dataTable } from "reports/parts/table.js";
@@ -15,6 +15,7 @@ import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { editButton, noteOf } from "../parts/result-label.js";
 
 const MAX_VALUES = 60;
+const MOST_WARNINGS = 3; // as in quorum/runs/remarks.py
 const HOW_PROVED = "Proved means that the full engine computed the row, and says nothing of skill. Other rows were screened.";
 const METRICS = {
   total_return_pct: ["Return", format.signedPercent],
@@ -70,7 +71,8 @@ export async function studyPage(route) {
     ["Proved", { value: (row) => (hasResult(row) ? row.is_proved : null), show: (is) => (is ? "yes" : "no") }],
     ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
-  const labelled = (sentence) => withLabels(sentence, labels);
+  const warnings = study.caveats.map((sentence) => withLabels(sentence, labels)); // the weightiest come first
+  const otherWarnings = warnings.slice(MOST_WARNINGS);
   const how = open
     ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
     : prose(study.is_replayable
@@ -82,7 +84,10 @@ export async function studyPage(route) {
     listed && noteOf(listed),
     league
       ? leagueCards(league, route.study, study.caveats)
-      : card("Could it be luck?", h("p", prose(study.significance)), caveats(study.caveats.map(labelled))),
+      : card("Could it be luck?", h("p", prose(study.significance)),
+        caveats(warnings.slice(0, MOST_WARNINGS)),
+        study.assumed && h("p.assumed", study.assumed),
+        otherWarnings.length > 0 && folded(format.plural(otherWarnings.length, "more warning"), caveats(otherWarnings))),
     !isArena && heatMap(rows, labels, metrics, route, open),
     (jobs.length > 0 || error) && h("section.card.floating", { "aria-label": "Opening a row" }, jobList(jobs),
       error && failure(error), !isBusy && h("div.controls", button("Close", () => (opening = {}) && refresh()))),

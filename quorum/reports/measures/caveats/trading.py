@@ -19,7 +19,13 @@ PAST_THE_MARGIN = "the price moved further than the margin covered before the po
 
 
 def of_trading(
-    book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
+    book: Book,
+    watch: TradingWatch,
+    orders: int,
+    questions: QuestionRecord | None,
+    span: tuple[int, int],
+    *,
+    is_simulated: bool,
 ) -> Iterator[Caveat]:
     """Yield why a run traded nothing, stopped early, or did not follow its rule. `span` is in ns."""
     start, end = span
@@ -35,7 +41,8 @@ def of_trading(
     yield from forced_closes(watch, book.currency)
     yield from unfunded(book, watch, end)
     yield from watch.shortfalls.caveats(book, has_traded=watch.halts.has_traded)
-    yield from of_execution(book)
+    if is_simulated and watch.halts.has_traded:
+        yield from of_execution(book)
     yield from of_trained(book, start)
     yield from of_web_search(book)
     if book.strategy.rule == "external":
@@ -49,7 +56,7 @@ def of_trading(
             "If lessons.avoid was learned from trades of this period, the result is too good",
             "judge it on later data",
         )
-    if book.accounts:
+    if book.accounts and is_simulated:
         yield Caveat(
             "differs_live",
             "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them",

@@ -19,8 +19,7 @@ const FINDINGS = {
 export function resultOverview(sheet) {
   const { luck, costs, remarks } = sheet.result;
   const headline = ({ label, value, detail, is_return }) => tile(label, h("span", { class: is_return && SIGNS[value[0]] }, value), detail);
-  const shown = [...remarks.caveats, ...remarks.other_caveats];
-  const rest = shown.splice(remarks.caveats.length || 1); // a routine caveat is shown if there is no other
+  const rest = remarks.other_caveats;
   const others = [...rest, ...remarks.assumptions];
   const more = rest.length ? `${format.plural(rest.length, "more caveat")}, assumptions` : "Assumptions";
   return h("div.sheet",
@@ -34,7 +33,8 @@ export function resultOverview(sheet) {
     ),
     card(["Luck or skill", badge(...FINDINGS[luck.finding])], h("p", prose(luck.sentence)), luck.note && caption(prose(luck.note))),
     card("Before you quote this",
-      shown.length ? caveats(shown) : caption("This run has no caveats. Its figures rest on these assumptions."),
+      caveats(remarks.caveats) || caption("This run has no caveats."),
+      remarks.assumed && h("p.assumed", prose(remarks.assumed)),
       others.length > 0 && folded(`${more} and details`, h("ul.remarks", others.map((text) => h("li", prose(text))))),
     ),
     card("Costs", h("dl.costs", costs.map(({ label, text, detail }) =>

@@ -30,13 +30,25 @@ def test_nothing_is_lost_or_doubled_when_the_journals_leader_dies(three_brokers:
     assert any(fill["cause"] in each for each in at_venue(run.witness, "real", run.engine))
 
 
-@pytest.mark.parametrize(("is_held", "is_reported"), [(True, True), (False, False)])
-def test_the_checks_notice_an_exit_that_the_executor_drops(is_held: bool, is_reported: bool) -> None:
+@pytest.mark.parametrize(
+    ("is_held", "ending", "place_by", "is_reported"),
+    [
+        (True, "OrderRejected", 0, True),
+        (False, "OrderRejected", 0, False),
+        (True, "OrderRejected", 5, True),
+        (True, "OrderExpired", 0, True),
+        (True, "OrderExpired", 20, True),
+        (True, "OrderExpired", 5, False),
+    ],
+)
+def test_the_checks_notice_an_exit_that_the_executor_drops(is_held, ending, place_by, is_reported) -> None:
     with closing(Witness("", "", [])) as witness:
-        answers = {"entry": "OrderFilled" if is_held else "OrderRejected", "exit": "OrderRejected"}
+        answers = {"entry": "OrderFilled" if is_held else "OrderRejected", "exit": ending}
         for seq, (role, kind) in enumerate(answers.items(), 1):
             order = {"type": "OrderRequested", "id": role, "role": role, "order_type": "market", "quantity": "1"}
             answer = {"type": kind, "id": f"{role}/answer", "order": role, "quantity": "1", "seq": seq}
+            order["place_by"] = place_by
+            answer["observed_at"] = 10
             witness.events["real", "orders"].append(order)
             witness.events["real", "fills"].append(answer)
             witness.events["real", "journal"].append(answer)

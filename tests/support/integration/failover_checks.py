@@ -90,9 +90,11 @@ def in_log(witness: Witness, book: str, acknowledged: Sequence[str]) -> list[str
 def _rightly_dropped(witness: Witness, book: str) -> set[str]:
     """Return the orders that have ended unfilled and were entries, were canceled by the desk, or had nothing to close.
 
-    An entry is an offer that may lapse. The executor's reason for dropping any other order does not count.
+    An entry is an offer that may lapse, and so is an exit on a signal once its `place_by` has passed. The executor's
+    reason for dropping any other order does not count.
     """
-    entries = {id for id, order in witness.orders(book).items() if order["role"] == "entry"}
+    orders = witness.orders(book)
+    entries = {id for id, order in orders.items() if order["role"] == "entry"}
     canceled = {each["order"] for each in witness.of(book, "orders", "CancelRequested")}
     held = Decimal(0)
     dropped = set()
@@ -101,7 +103,13 @@ def _rightly_dropped(witness: Witness, book: str) -> set[str]:
             held += Decimal(answer["quantity"]) * (-1 if answer.get("side") == "sell" else 1)
         elif answer["type"] != "OrderAccepted" and (not held or answer["order"] in entries | canceled):
             dropped.add(answer["order"])
+        elif answer["type"] == "OrderExpired" and _is_late(orders.get(answer["order"], {}), answer):
+            dropped.add(answer["order"])
     return dropped
+
+
+def _is_late(order: Json, answer: Json) -> bool:
+    return 0 < int(order.get("place_by", 0)) < int(answer["observed_at"])
 
 
 def at_venue(witness: Witness, book: str, venue: MatchingEngine) -> list[str]:

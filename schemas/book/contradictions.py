@@ -9,7 +9,7 @@ from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.instrument import Instrument, implied_by, times_of
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
-from quorum.schemas.book.voters import KEYED, ModelSettings, reserved_fields
+from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.currencies import SUBUNITS, currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
@@ -91,12 +91,6 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     settings = {
         "strategy.mode": book.strategy.mode == "advisory",
         "analysts.prompt: {{votes}}": book.shows("votes"),
-        "analysts.screen": book.analysts.screen,
-        "consensus.fallback": consensus.fallback,
-        "consensus.weights": consensus.weights != "equal",
-        "consensus.calibrate": consensus.calibrate,
-        "breakers.max_disagreement_pct": book.breakers.limit("disagreement"),
-        "rollout.candidates": book.rollout.candidates,
         **{f"models.{name}.weights": each.weights and each.weights.trained for name, each in book.models.items()},
     }
     for field in filter(settings.get, settings):
@@ -186,8 +180,6 @@ def _timing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if not book.execution.route:
         return
-    if all(len(listings) == 1 for listings in book.listings):
-        yield "execution.route", "no symbol is listed on two venues; list one as SYMBOL@a and SYMBOL@b"
     if book.risk.manual_trades:
         yield "execution.route", "manual trades cannot be routed; turn off this or risk.manual_trades"
     for i, listings in enumerate(book.listings):
@@ -422,32 +414,15 @@ def _file_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
-    for field, is_set, kinds in (
-        ("reasoning_effort", model.reasoning_effort is not None, ("openai", "openai-responses", "gemini", "bedrock")),
-        ("seed", model.seed is not None, ("openai", "gemini")),
-        ("stream", model.stream, KEYED),
-    ):
-        if is_set and model.kind not in kinds:
-            yield f"models.{name}.{field}", f"applies only to a model of kind {' or '.join(kinds)}"
-    if model.kind == "comprehend" and (model.region or model.endpoint):
-        yield f"models.{name}", "Comprehend takes its region and endpoint from the AWS variables; remove them here"
-    if model.extra_body and not model.is_hosted:
-        yield f"models.{name}.extra_body", "applies only to a hosted model"
     for field in reserved_fields(model.extra_body):
         yield f"models.{name}.extra_body", f"{field!r} is set by Quorum or has a setting of its own; remove it"
 
 
 def _step_contradictions(book: Book, name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
-    if model.tools and not (model.is_hosted or model.kind == "agent"):
-        yield f"models.{name}.tools", "applies only to a hosted model or one of kind agent"
-    if model.max_steps and not model.takes_steps:
-        yield f"models.{name}.max_steps", "applies only to an agent, or to a hosted model with `tools`"
     if model.tool_names and book.analysts.mask and name in book.asked:
         yield f"models.{name}.tools", "tools show names, dates and prices; set this to [], or turn analysts.mask off"
     if model.tools and model.batch:
         yield f"models.{name}.batch", "a model with tools cannot answer in a batch; turn it off"
-    if model.uses and model.kind != "agent":
-        yield f"models.{name}.uses", "applies only to a model of kind agent"
     for used in model.uses:
         if used not in book.models or not book.models[used].is_hosted:
             yield f"models.{name}.uses", f"{used!r} is not a hosted model in `models`"
@@ -458,9 +433,6 @@ def _step_contradictions(book: Book, name: str, model: ModelSettings) -> Iterato
 def _input_contradictions(book: Book, name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
     for wrong in model.prompt.wrong() if model.prompt else ():
         yield f"models.{name}.prompt", wrong
-    for field, is_set in ("role", model.role), ("prompt", model.prompt), ("inputs", model.inputs != INPUTS):
-        if is_set and not model.reads_prompt:
-            yield f"models.{name}.{field}", "this voter reads no prompt, and its inputs are fixed; remove this setting"
     for tool in model.tools or ():
         if not is_given(tool, model.inputs):
             yield f"models.{name}.tools", f"{tool} needs the input {input_of(tool)}; add that, or remove the tool"

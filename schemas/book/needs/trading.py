@@ -252,6 +252,12 @@ TRADING_NEEDS = (
     ),
     # Orders
     Need(
+        "execution.route",
+        f"while no symbol is listed on two venues; list one as SYMBOL@a and SYMBOL@b, {_OR_REMOVE}",
+        lambda book, _: any(len(listings) > 1 for listings in book.listings),
+        "instruments",
+    ),
+    Need(
         "execution.offset_bps execution.lifetime_s",
         f"on market orders; set execution.style to `limit` or `post_only`, {_OR_REMOVE}",
         lambda _, execution: execution.entries_rest,

@@ -7,6 +7,7 @@ from quorum.schemas.book.needs.need import Need
 from quorum.schemas.book.voters import HOSTED, KEYED
 
 _VOTERS = "analysts.models"
+ON_SINGLE_VOTES = "on portfolio_vote, but only on votes on single instruments; remove this setting"
 _OR_REMOVE = "or remove this setting"
 
 
@@ -76,6 +77,19 @@ _VOTE_NEEDS = (
         "consensus.agree consensus.weights",
     ),
     Need(
+        "analysts.screen consensus.fallback consensus.weights consensus.calibrate rollout.candidates",
+        ON_SINGLE_VOTES,
+        lambda book, _: not book.votes_on_weights,
+        "strategy.rule",
+    ),
+    Need(
+        "breakers.max_disagreement_pct",
+        ON_SINGLE_VOTES,
+        lambda book, _: not book.votes_on_weights,
+        "strategy.rule",
+        is_safeguard=True,
+    ),
+    Need(
         "consensus.tolerance_pct",
         "without `strategy.rule: portfolio_vote`; give a @portfolio its own tolerance_pct, and remove this setting",
         lambda book, _: book.votes_on_weights,
@@ -127,7 +141,24 @@ _MODEL_NEEDS = (
     _of_kinds("model_id endpoint usd_per_million_prompt_tokens usd_per_million_reply_tokens", HOSTED),
     _of_kinds("temperature max_reply_tokens", (*HOSTED, "local")),
     _of_kinds("max_concurrent", (*HOSTED, "agent")),
-    _of_kinds("api_key_env", KEYED),
+    _of_kinds("api_key_env stream", KEYED),
+    _of_kinds("extra_body", HOSTED),
+    _of_kinds("reasoning_effort", ("openai", "openai-responses", "gemini", "bedrock")),
+    _of_kinds("seed", ("openai", "gemini")),
+    _of_kinds("tools", (*HOSTED, "agent")),
+    _of_kinds("uses", ("agent",)),
+    Need(
+        "models.*.max_steps",
+        f"unless the voter is an agent, or a hosted model with `tools`; give it some, {_OR_REMOVE}",
+        lambda _, model: model.takes_steps,
+        "models.*.kind models.*.tools",
+    ),
+    Need(
+        _in("models.*", "role prompt inputs"),
+        "on a voter that reads no prompt, because its inputs are fixed; remove this setting",
+        lambda _, model: model.reads_prompt,
+        "models.*.kind",
+    ),
     _of_kinds("region", ("bedrock",)),
     Need(
         "models.*.max_calls_per_min",

@@ -104,7 +104,6 @@ def test_a_routed_position_keeps_its_signal_and_is_killed_once() -> None:
 @pytest.mark.parametrize(
     ("second", "sections", "message"),
     [
-        ({"id": "ETH/USD@b"}, {}, "no symbol is listed on two venues"),
         ({"id": "BTC/USD@c"}, {}, "no instrument ends in @b"),
         ({"multiplier": "5"}, {}, "multiplier of BTC/USD@a"),
         ({}, {"risk": {"manual_trades": True}}, "manual trades cannot be routed"),

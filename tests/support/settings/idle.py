@@ -7,11 +7,17 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.idle import idle_settings, marked
 from quorum.schemas.book.needs.trading import _PORTFOLIO
+from quorum.schemas.book.needs.voting import ON_SINGLE_VOTES
 from quorum.schemas.book.parse import book_as_stated
 from quorum.schemas.book.risk import SIZING_NUMBERS
 from quorum.schemas.errors import BookError
 
-NEVER_STORED_IDLE = "risk.may_rise_to.order_pct", "strategy.flat_before_close_min", "rag.show_to_models"
+NEVER_STORED_IDLE = (
+    "risk.may_rise_to.order_pct",
+    "strategy.flat_before_close_min",
+    "rag.show_to_models",
+    "execution.route",
+)
 
 
 def dropping_idle(settings: Mapping[str, Any], *patterns: str) -> dict[str, Any]:
@@ -28,7 +34,7 @@ def keeping_idle(settings: Mapping[str, Any]) -> Book:
     for field, wrong in contradictions(book):
         raise BookError.at(field, wrong)
     for idle in idle_settings(book):
-        is_of_portfolio = idle.need.advice == _PORTFOLIO and idle.steps[-1] not in SIZING_NUMBERS
+        is_of_portfolio = idle.need.advice in (_PORTFOLIO, ON_SINGLE_VOTES) and idle.steps[-1] not in SIZING_NUMBERS
         if is_of_portfolio or idle.pattern in NEVER_STORED_IDLE:
             raise BookError.at(idle.path, idle.need.advice)
     return book

@@ -101,8 +101,10 @@ def _rightly_dropped(witness: Witness, book: str) -> set[str]:
     for answer in witness.of(book, "fills", *ANSWERS, "PositionAdjusted"):
         if answer["type"] in {"OrderFilled", "PositionAdjusted"}:
             held += Decimal(answer["quantity"]) * (-1 if answer.get("side") == "sell" else 1)
-        elif (answer["type"] != "OrderAccepted" and (not held or answer["order"] in entries | canceled)) or (answer["type"] == "OrderExpired" and _is_late(orders.get(answer["order"], {}), answer)):
-            dropped.add(answer["order"])
+        elif answer["type"] != "OrderAccepted":
+            is_late = answer["type"] == "OrderExpired" and _is_late(orders.get(answer["order"], {}), answer)
+            if not held or is_late or answer["order"] in entries | canceled:
+                dropped.add(answer["order"])
     return dropped
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from pathlib import Path
-from textwrap import dedent, wrap
+from textwrap import dedent
 from typing import Any
 
 import msgspec
@@ -76,12 +76,10 @@ ABOUT_SUCCESSOR = {
     "other_holdings": "what the account holds before the book starts",
 }
 FOLDED_CHARS = 90
-ABOUT_ORIGINS = "not your choice yet, as real money requires; change a value, or delete this section"
+ABOUT_ORIGINS = "# What Quorum chose. Real money needs your own choice: change a value above, or delete the next line."
 ASSUMED = "cash=", "features.ema_", "risk.", "breakers."
 FROM_DATA = "currency=", "periods_per_year=", "features.bar_s="
 """How the entries of a new book's values begin, by their origin."""
-ORIGINS_CHARS = 120
-_HANGING: dict[str, Any] = {"initial_indent": "  ", "subsequent_indent": "    ", "break_on_hyphens": False}
 
 
 def book_yaml(
@@ -189,10 +187,9 @@ def _origins(written: Mapping[str, Any], *, has_rule: bool) -> Iterator[Line]:
     yield from _listed_origins({name: [e for e in entries if e.startswith(paths)] for name, paths in lists.items()})
 
 
-def _listed_origins(origins: Mapping[str, Any]) -> Iterator[Line]:
-    yield f"{ORIGINS}:", ABOUT_ORIGINS
-    for name, entries in origins.items():
-        yield from ((line, "") for line in wrap(f"{name}: {_flow(entries)}", ORIGINS_CHARS, **_HANGING))
+def _listed_origins(origins: dict[str, Any]) -> Iterator[Line]:
+    yield ABOUT_ORIGINS, ""
+    yield f"{ORIGINS}: {_flow(origins)}", ""  # on one line, which is easy to delete
 
 
 def _unfolded(name: str, value: object) -> Iterator[Line]:
@@ -229,7 +226,7 @@ def _section(name: str, value: Any) -> Iterator[Line]:  # noqa: ANN401 - any val
 
 def shortened(path: Path, text: str) -> dict[Path, str]:
     """Return a new book's files by path. A long list of instruments is moved into a file of its own."""
-    if text.partition(f"\n{ORIGINS}:")[0].count("\n") < MAX_LINES:
+    if text.count("\n") <= MAX_LINES:
         return {path: text}
     listed = path.with_suffix(".instruments.yaml")
     before, instruments, after = re.split(r"(?m)^instruments:.*\n((?:  - .*\n)+)", text)

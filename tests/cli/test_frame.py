@@ -77,21 +77,37 @@ def test_backtest_is_replay() -> None:
     ("arguments", "option"),
     [
         (("replay", BOOK, "--without", "vader"), "--without"),
-        (("replay", SESSION, "--no-report"), "--report/--no-report"),
         (("sweep", BOOK, "--vary", "cash=1,2", "--estimate"), "--estimate"),
-        (("sweep", BOOK, "--vary", "cash=1,2", "--set", "cash=3"), "--set"),
         (("sweep", SESSION.parents[2] / "examples/matrix.yaml", "--from", "2024-01-01"), "--from"),
+        (("models", "train", "lora", "--data", "d", "--from", "v", "--rank", "4"), "--rank"),
+    ],
+)
+def test_an_option_of_another_mode_is_refused_if_the_user_counts_on_it(
+    arguments: tuple[str | Path, ...], option: str
+) -> None:
+    assert refusal(*arguments).startswith(f"{option} ")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "option"),
+    [
+        (("replay", SESSION, "--no-report"), "--report/--no-report"),
+        (("sweep", BOOK, "--vary", "cash=1,2", "--set", "cash=3", "--workers", "1"), "--set cash"),
         (("compare", SESSION, SESSION, "--html", "page.html"), "--html"),
         (("compare", SESSION, SESSION, "--archive", "archive"), "--archive"),
         (("explain", SESSION, "--orders", "trend", "--by", "side"), "--by"),
         (("why", BOOK, "--cassette", "calls"), "--cassette"),
         (("new", "mine.py", "--full"), "--full"),
+        (("ops", "token", "--scope", "operate"), "--scope"),
+        (("ops", "alerts", SESSION.parents[2] / "examples/alerts.yaml", "--channel", "team"), "--channel"),
         (("models", "list", "--set", "cash=1"), "--set"),
-        (("models", "train", "lora", "--data", "d", "--from", "v", "--rank", "4"), "--rank"),
     ],
 )
-def test_an_option_of_another_mode_is_refused(arguments: tuple[str | Path, ...], option: str) -> None:
-    assert refusal(*arguments).startswith(f"{option} ")
+def test_a_needless_option_of_another_mode_is_named_as_unused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: tuple[str | Path, ...], option: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert quorum(*arguments).err.count(f"{option} is unused") == 1
 
 
 @pytest.mark.parametrize(

@@ -27,3 +27,5 @@ breakers:                         # the book has only these; none blocks an exit
   {max_drawdown_pct: 20.0, max_daily_loss_pct: 2.0, flash_move_pct: 2.0, max_losing_streak: 8,
    max_rejected_orders_pct: 25.0, max_failed_votes: 20, max_rolling_loss_pct: 5.0, max_move_pct: 10.0}
 venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0, max_volume_pct: 10.0}  # simulated costs
+# What Quorum chose. Real money needs your own choice: change a value above, or delete the next line.
+origins: {assumed: [cash=100000, features.ema_fast=60, features.ema_slow=240, strategy.rule=ema_cross, risk.order_pct=20, risk.max_position_pct=25, risk.max_exposure_pct=50, risk.max_orders_per_day=100, breakers.max_drawdown_pct=20, breakers.max_daily_loss_pct=2, breakers.flash_move_pct=2, breakers.max_losing_streak=8, breakers.max_rejected_orders_pct=25, breakers.max_failed_votes=20, breakers.max_rolling_loss_pct=5, breakers.max_move_pct=10], from_data: [currency=USD, features.bar_s=60]}

@@ -156,7 +156,8 @@ def test_a_running_book_asks_what_ask_does(user: Mornings, version: str, door: s
     words = [door, f"{door}/book.yaml"]
     if door == "live":
         at_broker = Path("job/book.yaml").read_text().replace("/USD@alpaca,", AT_BROKER)
-        Path("live/book.yaml").write_text(at_broker + ACCOUNT)
+        with_chosen_limits = re.sub(r"(?m)^origins:.*\n", "", at_broker)
+        Path("live/book.yaml").write_text(with_chosen_limits + ACCOUNT)
         words += ["--confirm", "ask", "--key-cannot-withdraw"]
 
     with alpaca(user) as url:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.books.files import load_book
+from quorum.books.files import inspect_book, load_book
 from quorum.user_code.code import read_code
 from quorum.user_code.trust import is_trusted
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
@@ -76,12 +76,16 @@ def test_a_sweep_varies_an_indicator_and_equals_the_replay() -> None:
         ("buy: 25", "buy: .nan", "strategy.with.buy"),
         ("rule: rsi.py", "rule: missing.py", "missing.py: no such file"),
         ("rule: rsi.py", "rule: rsi", "did you mean rsi.py"),
-        ("rule: rsi.py", "rule: ema_cross", "has no such parameters"),
     ],
 )
 def test_a_mistake_in_the_book_is_one_sentence(old: str, new: str, words: str) -> None:
     Path("rsi.yaml").write_text(BOOK.replace(old, new))
     assert words in refusal("replay", "rsi.yaml")
+
+
+def test_the_parameters_of_a_rule_that_has_none_of_them_are_named_as_unused() -> None:
+    Path("rsi.yaml").write_text(BOOK.replace("rule: rsi.py", "rule: ema_cross"))
+    assert "strategy.with" in inspect_book(Path("rsi.yaml")).origins.unused
 
 
 def test_a_failing_rule_ends_the_replay_with_bar_and_line() -> None:

@@ -18,6 +18,7 @@ from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.table import LeagueRow, league_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.real_money import unstated_settings
+from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import RecordGiven
 from tests.support.cli.commands import quorum, refusal
@@ -44,7 +45,12 @@ def test_the_book_has_the_venues_ids_the_holdings_and_all_that_real_money_needs(
     assert traded == dict.fromkeys(("NVDA@alpaca", "AAPL@alpaca"), (1, Decimal("0.01"), "XNYS"))
     assert (book.analysts.models, book.asked, book.consensus.agree) == (("trend",), ("trend", "reader"), 1)
     assert (book.has_real_money, book.risk.confirm_real_entries) == (True, True)
-    assert (unstated_settings(book), book.budget.covers("reader")) == ([], False)
+    assert not book.budget.covers("reader")
+
+    # Its limits are suggestions until the user adopts them.
+    assert {setting.name for setting in unstated_settings(book)} == unstated_limits(book).keys() != set()
+    REAL.write_text(REAL.read_text("utf-8").replace("\norigins:", "\n# origins:"), "utf-8")
+    assert unstated_settings(load_book(REAL)) == []
 
     position = book.holdings.positions["AAPL@alpaca"]
     assert (position.quantity, position.stop) == (10, pytest.approx(float(held["stop_price"]), abs=0.01))

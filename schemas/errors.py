@@ -54,7 +54,7 @@ class QuorumError(Exception):
         self.facts: dict[str, Any] = facts
 
     def __str__(self) -> str:
-        """Return the message without the login of any URL, because many messages quote what the user wrote."""
+        """Return the message without any API key or login of a URL, because many messages quote what the user wrote."""
         return without_logins(super().__str__())
 
     @property

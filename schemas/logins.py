@@ -1,6 +1,8 @@
-"""Finds logins in URLs, and hides them: a user or password before the host, or a secret in the query."""
+"""Finds and hides logins: an API key, a user or password before the host of a URL, or a secret in its query."""
 
 import re
+
+from quorum.schemas.api_keys import keys_in_text
 
 HIDDEN = "***"
 _USER = re.compile(
@@ -20,7 +22,14 @@ _QUERY = re.compile(
 
 
 def without_logins(text: str) -> str:
-    """Return a text in which `***` stands for every login in a URL."""
+    """Return a text in which `***` stands for every API key, and for every login in a URL."""
+    text = _without_logins_in_urls(text)
+    for key in list(keys_in_text(text)):
+        text = text.replace(key.value, HIDDEN)
+    return text
+
+
+def _without_logins_in_urls(text: str) -> str:
     if "@" in text:
         text = _BARE_USER.sub(HIDDEN, _USER.sub(rf"\g<before>{HIDDEN}", text))
     return _QUERY.sub(rf"\g<before>{HIDDEN}", text) if "=" in text and "/" in text else text
@@ -28,4 +37,4 @@ def without_logins(text: str) -> str:
 
 def has_login(text: str) -> bool:
     """Return whether a text contains a URL with a login. One that is already hidden does not count."""
-    return without_logins(text) != text
+    return _without_logins_in_urls(text) != text

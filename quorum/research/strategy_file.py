@@ -2,8 +2,6 @@
 
 import ast
 import inspect
-import os
-import re
 import sys
 from annotationlib import Format
 from collections.abc import Iterator, Mapping
@@ -33,8 +31,6 @@ from quorum.strategies.columns.definition import ColumnsDefinition
 MAX_ITEMS = 2_000
 """Most items of a list or an array that are written out. More are data, and belong into a series."""
 _MARKS = "rule", "portfolio", "columns"
-_SECRET = re.compile(r"(^|_)(api_?key|key|token|secret|password)$", re.IGNORECASE)
-_SHORTEST_SECRET = 12
 _OPERATORS = {"_add": "+", "_subtract": "-", "_multiply": "*", "_divide": "/"}
 _UNITS = {"mo": MONTH_S, "w": 7 * 86_400, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
 
@@ -126,7 +122,6 @@ class _File:
 
     def _default(self, written: ast.expr, value: object, name: str, namespace: Mapping[str, object]) -> ast.expr:
         if not any(isinstance(each, ast.Name) for each in ast.walk(written)):
-            _check_not_secret(name, value)
             return written
         if isinstance(value, Series):
             is_same = repr(_evaluated(written, namespace)) == repr(value)
@@ -167,7 +162,6 @@ class _File:
         if isinstance(value, float) and not isfinite(value):
             return f'float("{value}")'
         if value is None or type(value) in (bool, int, float, str, range):
-            _check_not_secret(name, value)
             return repr(value)
         if origin := _origin(value):
             return self.bind(origin[1], value)
@@ -188,8 +182,6 @@ class _File:
         if kind not in (list, tuple, set, frozenset, dict) or len(value) > MAX_ITEMS:
             return ""
         if kind is dict:
-            for key, each in value.items():
-                _check_not_secret(str(key), each)
             return "{" + ", ".join(f"{self.value(k, name)}: {self.value(x, name)}" for k, x in value.items()) + "}"
         items = [self.value(each, name) for each in value]
         if kind is tuple:
@@ -294,11 +286,3 @@ def _check_importable(module: ModuleType) -> None:
             f"it uses your module `{module.__name__}`, which is not installed; install it, or write"
             f" `from {module.__name__} import NAME`, so that what it uses can be copied"
         )
-
-
-def _check_not_secret(name: str, value: object) -> None:
-    """Raise BookError for what looks like a key. A strategy's file goes into the log of every run."""
-    if not isinstance(value, str) or len(value) < _SHORTEST_SECRET:
-        return
-    if _SECRET.search(name) or any(value == each for key, each in os.environ.items() if _SECRET.search(key)):
-        raise BookError(f"it uses `{name}`, which looks like a secret; read it from os.environ inside the function")

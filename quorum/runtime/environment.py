@@ -11,6 +11,8 @@ from collections import ChainMap
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 
+from quorum.schemas.api_keys import is_key
+
 BINDINGS = "QUORUM_KEYS"
 """Environment variable with the bindings: `HOST[:PORT]=VARIABLE`, separated by commas. The default port is 443."""
 JOB = "QUORUM_JOB"
@@ -48,6 +50,12 @@ def keys_in(environment: Mapping[str, str], named: Collection[str] = ()) -> list
         if value and not _KEPT.fullmatch(name)
         if name in (*bound, *named) or _SECRET_NAME.search(name) or _ADDRESS_WITH_PASSWORD.search(value)
     ]
+
+
+def own_keys() -> set[str]:
+    """Return the values of the user's variables that are keys, as opposed to those that say where one is."""
+    values = (VARIABLES[name] for name in keys_in(VARIABLES))
+    return {value for value in values if is_key("api_key", value) and not value.startswith(("/", "arn:"))}
 
 
 def without_keys() -> dict[str, str]:

@@ -17,9 +17,9 @@ from typing import Any
 
 import yaml
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import ModelClient, provider_of
 from quorum.connectors.models.answers import TOOL
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.http_errors import ABOUT_ACCOUNT
 from quorum.connectors.voters import Answer, Failure
 from quorum.schemas.book.voters import BudgetSettings

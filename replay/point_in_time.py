@@ -34,6 +34,7 @@ from quorum.ledger.corporate_actions import without_splits
 from quorum.market.bars import Candle
 from quorum.market.calendar import calendars
 from quorum.market.frame import Floats, Frame, Ints
+from quorum.runtime.allowance import COMMAND, Allowance
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key, text_keys_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
@@ -71,9 +72,15 @@ class Known:
     It also acts as a `Log`, through which it receives the news that has passed the filters.
     """
 
-    def __init__(self, book: Book, update: Callable[[Known, VerdictRequested], None]) -> None:
-        """`update` adds what is missing for a request. It is called before each lookup, by one thread at a time."""
+    def __init__(
+        self, book: Book, update: Callable[[Known, VerdictRequested], None], allowance: Allowance = COMMAND
+    ) -> None:
+        """`update` adds what is missing for a request. It is called before each lookup, by one thread at a time.
+
+        `allowance` pays for searches of documents that the user has not agreed to.
+        """
         self._book = book
+        self._allowance = allowance
         self._update = update
         self._lock = threading.Lock()
         self.reach_ns = max(REACH_NS, REACH_BARS * book.features.bar_s * NS_PER_S)
@@ -304,7 +311,7 @@ class Known:
         return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
 
     def _documents(self, query: tools.DocumentsTool, instrument: str, until: int) -> list[Json]:
-        library = library_of(self._book)
+        library = library_of(self._book, self._allowance)
         keys = keys_of(instrument)
         found = library.search(query.query, until, keys, query.count) if library and query.query.strip() else ()
         return [

@@ -57,9 +57,7 @@ def keys_in_text(text: str, own_keys: Collection[str] = ()) -> Iterator[FoundKey
     """Yield the API keys in a text or in source code. `own_keys` are known to be keys, whatever their form."""
     if len(text) < SHORTEST_KEY:
         return
-    for key in own_keys:
-        if key in text:
-            yield FoundKey(key, text.index(key))
+    yield from (FoundKey(key, text.index(key)) for key in own_keys if key in text)
     for match in _BY_FORM.finditer(text):
         if _is_random(match[0]):
             yield FoundKey(match[0], match.start())

@@ -7,6 +7,7 @@ kept too: a second replay runs no model, and finds the same passages on any mach
 import os
 import sqlite3
 import threading
+import time
 import weakref
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -18,12 +19,13 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.connectors.budget import Budget, CappedBudget, OverBudgetError
 from quorum.connectors.documents import embeddings
-from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, NoConsentError
+from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, Allowance, NoConsentError
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.texts import DEFAULT_SEARCHES_USD
-from quorum.schemas.book.voters import TITAN
+from quorum.schemas.book.voters import TITAN, BudgetSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.parts import Passage
@@ -42,7 +44,6 @@ create table if not exists passages (
     primary key (document, place));
 create index if not exists by_key on passages (key collate nocase);
 create table if not exists queries (text text primary key, vector blob);
-create table if not exists spent (day text primary key, usd real);
 """
 
 
@@ -65,11 +66,11 @@ class Library:
     """
 
     def __init__(
-        self, path: Path, sources: Collection[str] = (), create_with: str = "", per_day_usd: Decimal = Decimal(0)
+        self, path: Path, sources: Collection[str] = (), create_with: str = "", budget: Budget | None = None
     ) -> None:
         """Searches find only these `sources`, if any are named. `create_with` names the model of a new library.
 
-        `per_day_usd` caps what the embeddings of queries cost.
+        `budget` pays for embeddings. Without one, they have no cap, and must fit into the command's allowance.
         """
         self._path = path
         self._lock = threading.RLock()
@@ -78,7 +79,7 @@ class Library:
         """By key: its passages, their times and their embeddings, as last read."""
         self._version = None
         """SQLite's `data_version` at that read. It changes when another process writes."""
-        self._per_day_usd = per_day_usd
+        self._budget = budget or CappedBudget(BudgetSettings(per_day_usd=None))
         with self._using():
             self._db = sqlite3.connect(path, check_same_thread=False)
             weakref.finalize(self, self._db.close)
@@ -98,21 +99,27 @@ class Library:
             raise ArchiveError(f"{self._path}: is no usable library ({error}); see `quorum import documents`") from None
 
     def _embedded(self, text: str) -> bytes:
+        """Embed a text. Raises NoConsentError or ArchiveError if that may not be paid for."""
+        if usd := embeddings.worst_cost(self.model, text):
+            self._pay(usd)
         vector = embeddings.embedder(self.model)(text)
         return bytes(np.rint(UNIT * vector / np.linalg.norm(vector)).astype("<i2").tobytes())
 
-    def _bought(self, text: str) -> bytes:
-        """Embed a passage, which no budget covers. Raises NoConsentError if the command's allowance is used up."""
-        if not COMMAND.take(embeddings.worst_cost(self.model, text)):
-            raise NoConsentError(f"{NEEDS_CONSENT}: confirm it in a terminal, or add --yes")
-        return self._embedded(text)
+    def _pay(self, usd: Decimal) -> None:
+        try:
+            hold = self._budget.reserve(TITAN, usd, time.time_ns())
+        except OverBudgetError as error:
+            if error.code == "needs_consent":
+                raise NoConsentError(f"{NEEDS_CONSENT}: confirm it in a terminal, or add --yes") from None
+            raise ArchiveError("today's budget for Titan is used up; raise documents.per_day_usd") from None
+        self._budget.settle(hold, usd)
 
     def add(self, document: Document) -> None:
         """Add a document, or replace the one with its id. Only new passages are embedded."""
         id, *shared, passages = document
         with self._using(), self._db:
             known = dict(self._db.execute("select text, vector from passages where document = ?", (id,)))
-            rows = [(id, n, *shared, text, known.get(text) or self._bought(text)) for n, text in passages.items()]
+            rows = [(id, n, *shared, text, known.get(text) or self._embedded(text)) for n, text in passages.items()]
             self._db.execute("delete from passages where document = ?", (id,))
             self._db.executemany("insert into passages values (?, ?, ?, ?, ?, ?, ?, ?)", rows)
             self._filed.clear()
@@ -158,19 +165,8 @@ class Library:
             self._filed[key] = passages, np.array([x.observed_at for x in passages], np.int64), np.array(vectors)
         return self._filed[key]
 
-    def _charge(self, usd: Decimal) -> None:
-        """Book a call before it is made. The file has the sum, so the cap holds across processes and restarts."""
-        add = "insert into spent values (date(), ?) on conflict (day) do update set usd = usd + excluded.usd"
-        with self._db:
-            self._db.execute(add, (float(usd),))
-            [(spent,)] = self._db.execute("select usd from spent order by day desc limit 1")
-            if spent > float(self._per_day_usd):
-                raise ArchiveError(f"today's ${self._per_day_usd:f} for Titan is used up; raise documents.per_day_usd")
-
     def _query(self, text: str) -> np.ndarray:
         row = self._db.execute("select vector from queries where text = ?", (text,)).fetchone()
-        if not row and (usd := embeddings.worst_cost(self.model, text)):
-            self._charge(usd)
         vector = row[0] if row else self._embedded(text)
         if not row:
             with suppress(sqlite3.OperationalError), self._db:  # the file may be read-only
@@ -178,17 +174,20 @@ class Library:
         return np.frombuffer(vector, "<i2").astype(np.float64)
 
 
-def library_of(book: Book) -> Library | None:
+def library_of(book: Book, allowance: Allowance = COMMAND) -> Library | None:
     """Open a book's library of documents, or return None if the book names none.
 
-    Raises ArchiveError if the file is missing, or has no document that the book could use.
+    `allowance` pays for searches that the user has not agreed to. Raises ArchiveError if the file is missing, or
+    has no document that the book could use.
     """
     if book.documents is None:
         return None
     path = book.documents.library
     if not os.path.isfile(path):  # noqa: PTH113 - Path's raises if access is denied
         raise ArchiveError(f"{path}: no such library; create it with `quorum import documents`")
-    library = _opened(path, book.text.sources, book.documents.per_day_usd, Path(path).stat().st_ino, os.getpid())
+    is_agreed = TITAN in book.budget.agreed or covers_searches(book)
+    payment = _Payment(book.name, book.documents.per_day_usd, is_agreed, allowance)
+    library = _opened(path, book.text.sources, payment, Path(path).stat().st_ino, os.getpid())
     if not library.holds(key for each in book.instruments for key in keys_of(each.id)):
         raise ArchiveError(
             f"{path}: has no document for this book; import some with the --key of an instrument or `market`, and list"
@@ -197,19 +196,38 @@ def library_of(book: Book) -> Library | None:
     return library
 
 
+def covers_searches(book: Book) -> bool:
+    """Return whether a limit that the user has agreed to bounds the cost of a book's searches."""
+    return book.documents.per_day_usd != DEFAULT_SEARCHES_USD or book.budget.covers("")
+
+
 def unbudgeted_searches(book: Book) -> set[str]:
-    """Return the name of the embedding model if a book pays for searches without a budget that the user wrote."""
-    if not (book.retrieves and book.documents) or book.documents.per_day_usd != DEFAULT_SEARCHES_USD:
-        return set()
-    with suppress(ArchiveError):  # a library that cannot be searched costs nothing
-        if not book.budget.covers("") and (library := library_of(book)):
-            return {library.model} & {TITAN}
+    """Return the name of the embedding model if a book pays for searches, and no limit of the user's covers them."""
+    if book.documents and (book.retrieves or book.has_tools) and not covers_searches(book):
+        with suppress(ArchiveError):  # a library that cannot be searched costs nothing
+            if library := library_of(book):
+                return {library.model} & {TITAN}
     return set()
 
 
+class _Payment(NamedTuple):
+    """How a book pays for its searches."""
+
+    book: str
+    per_day_usd: Decimal
+    is_agreed: bool
+    allowance: Allowance
+
+
 @lru_cache(8)
-def _opened(path: str, sources: tuple[str, ...], per_day_usd: Decimal, *_file_and_process: int) -> Library:
-    return Library(Path(path), sources, per_day_usd=per_day_usd)
+def _opened(path: str, sources: tuple[str, ...], payment: _Payment, *_file_and_process: int) -> Library:
+    budget = CappedBudget(
+        BudgetSettings(per_day_usd=payment.per_day_usd),
+        allowance=payment.allowance,
+        agreed=[TITAN] if payment.is_agreed else [],
+        payer=f"the searches of {payment.book}",
+    )
+    return Library(Path(path), sources, budget=budget)
 
 
 def keys_of(instrument: str) -> tuple[str, ...]:
@@ -233,13 +251,13 @@ def undocumented(book: Book) -> Iterator[str]:
         )
 
 
-def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
+def passages_for(book: Book, request: PassagesRequested, allowance: Allowance = COMMAND) -> tuple[Passage, ...]:
     """Return the passages that best match a request; empty if the book has no library.
 
     Passages about the instrument alternate with those about the whole market, which the instrument's name in the query
     would otherwise crowd out. Raises QuorumError if the search fails.
     """
-    if not (book.documents and (library := library_of(book))):
+    if not (book.documents and (library := library_of(book, allowance))):
         return ()
     limit = book.documents.passages
     (market, *keys) = keys_of(request.key)

@@ -13,17 +13,18 @@ from decimal import Decimal
 
 import aiohttp
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.external_data import try_decode
 from quorum.connectors.feeds import x_responses as wire
 from quorum.connectors.feeds.http import REFUSED_S, Failure, HttpFeed
 from quorum.connectors.feeds.protocol import ALL_BOOKS, Since, Sink
 from quorum.connectors.feeds.settings import X_USD_PER_POST, XFeed
-from quorum.connectors.feeds.spending import FeedSpending
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
 from quorum.connectors.keys import key_for
 from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted
 
@@ -68,17 +69,19 @@ class X(HttpFeed):
         self._settings = settings
         self._failures = Counter[str]()
         self._rules = {key: _rule(name, key, words, settings.query) for key, words in settings.keys.items()}
-        self._spending = FeedSpending(name, settings)
+        self._cap_usd = settings.per_day_usd or Decimal(0)
+        payer = f"the feed {name} at {settings.url}"
+        self._budget = CappedBudget(BudgetSettings(per_day_usd=self._cap_usd), payer=payer)
         self._alerted_day = -1
 
     def count_published(self, events: Iterable[Event], now: int) -> None:
         """Count today's posts in the log toward the cap, as far as this machine does not know of them."""
         posts = {each.url for each in events if isinstance(each, TweetPosted) and each.url.startswith(_POST_URL)}
-        if (unknown := len(posts) * X_USD_PER_POST - self._spending.spent(now)) > 0:
-            self._spending.charge(unknown, now)
+        if (unknown := len(posts) * X_USD_PER_POST - self._budget.spent_today(now)) > 0:
+            self._budget.charge(self.name, unknown, now)
 
     def _affordable_posts(self, now: int) -> int:
-        return int(((self._settings.per_day_usd or Decimal(0)) - self._spending.spent(now)) / X_USD_PER_POST)
+        return int((self._cap_usd - self._budget.spent_today(now)) / X_USD_PER_POST)
 
     def _check_budget(self, sink: Sink) -> None:
         """Raise FeedError, which closes the stream until the next UTC day, unless another post may be paid for."""
@@ -168,7 +171,7 @@ class X(HttpFeed):
 
     async def _page(self, sink: Sink, params: dict[str, str], size: int) -> wire.SearchPage:
         page = await self.json(sink, wire.SearchPage, _RECENT, params=params | {"max_results": str(size)})
-        self._spending.charge(len(page.data) * X_USD_PER_POST, sink.now())
+        self._budget.charge(self.name, len(page.data) * X_USD_PER_POST, sink.now())
         return page
 
     async def _read(self, response: aiohttp.ClientResponse, sink: Sink) -> None:
@@ -178,7 +181,7 @@ class X(HttpFeed):
             *lines, rest = (rest + part).split(b"\n")
             # Every line but a keep-alive counts, also one that cannot be read.
             if posts := sum(bool(line.strip()) for line in lines):
-                self._spending.charge(posts * X_USD_PER_POST, sink.now())
+                self._budget.charge(self.name, posts * X_USD_PER_POST, sink.now())
             for line in lines:
                 self._process_line(sink, line.strip())
             self._check_budget(sink)

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pkgutil import resolve_name
 
+from quorum.connectors.budget import Budget
 from quorum.connectors.models.agent.session import Means, Replies
 from quorum.connectors.models.agent.tools import Lookup, without_data
-from quorum.connectors.models.budget import Budget
 from quorum.connectors.models.client import Emit, ModelClient
 from quorum.connectors.models.comprehend import ComprehendVoter
 from quorum.connectors.models.keys import is_ollama

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 from msgspec import json
 from msgspec.structs import replace
 
+from quorum.connectors.budget import Budget, OverBudgetError
 from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import AnswerError
-from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS

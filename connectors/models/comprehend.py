@@ -16,8 +16,8 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from quorum.connectors.budget import Budget, OverBudgetError
 from quorum.connectors.models.aws import client, invoke
-from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit, failure_of
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.http_errors import unreadable

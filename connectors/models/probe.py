@@ -7,9 +7,9 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.agent.tools import AccountTool, CandlesTool, FundamentalsTool, IndicatorTool, Query
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.chat import Json
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
@@ -72,7 +72,8 @@ def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> De
 def voters_of(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
     """Return the voters of these models, within the book's budget, whether or not the book asks them."""
     tried = replace(book, analysts=replace(book.analysts, models=tuple(names), screen=""))
-    outside = own_book_clients(tried, CappedBudget(book.budget), lambda _: None, time.time_ns, lookup=_made_up)
+    budget = CappedBudget(book.budget, payer=book.name)
+    outside = own_book_clients(tried, budget, lambda _: None, time.time_ns, lookup=_made_up)
     return offline_voters(book) | outside
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 from quorum.books.files import build_book
 from quorum.books.model_option import model_named
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import close_clients, own_book_clients
-from quorum.connectors.models.budget import CappedBudget
 from quorum.schemas.book.book import Book
 
 

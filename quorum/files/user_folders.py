@@ -59,6 +59,11 @@ def books_folder() -> Path:
     return user_path("QUORUM_PAPER_DIR", "STATE", "paper")
 
 
+def bills_folder() -> Path:
+    """Return the folder that records what each book has paid today."""
+    return _in_home("STATE", "bills")
+
+
 def is_books_folder_stated() -> bool:
     """Return whether the environment says where the books' logs are."""
     return bool(VARIABLES.get("QUORUM_PAPER_DIR"))

@@ -38,6 +38,9 @@ class AnswerCoverage(msgspec.Struct, kw_only=True):
     """Cost of the calls made for this run."""
     recorded_cost_usd: Decimal = NOTHING
     """Cost of the recorded answers at the time when they were recorded."""
+    lost_usd: Decimal | msgspec.UnsetType = msgspec.UNSET
+    """Cost of further calls for these questions that left no answer, such as those of a killed run; unset if there are
+    none. A call whose end is unknown counts at its worst case."""
 
 
 def in_words(reason: str, detail: str = "") -> str:

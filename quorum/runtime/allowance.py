@@ -68,3 +68,5 @@ class Allowance:
 
 COMMAND = Allowance()
 """The allowance of this process, shared by all its threads and books."""
+NO_ALLOWANCE = Allowance()
+"""For a live book, which spends indefinitely, so that even its first paid call needs consent. It is never opened."""

@@ -30,10 +30,10 @@ from typing import Self
 
 from msgspec.structs import replace
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import ModelClient, close_clients, own_book_clients
 from quorum.connectors.models.agent.session import Replies
 from quorum.connectors.models.agent.tools import Lookup, without_data
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.http_errors import ABOUT_ACCOUNT, ABOUT_REQUEST
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
@@ -247,7 +247,7 @@ class Recording:
         self._book = book
         self._root = root
         self._parameters = parameters_of(book)
-        self.budget = CappedBudget(book.budget)
+        self.budget = CappedBudget(book.budget, payer=book.name)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock = threading.Lock()
         self._replies = Replies()
@@ -281,6 +281,7 @@ class Recording:
         calls: list[Call] = []
         own_calls: set[str] = set()
         for place, of_run, what in read_entries(root, since):
+            self.asked.bills.add(what)
             if isinstance(what, VerdictGiven | VerdictFailed) and is_answer(what):
                 self.asked.recorded.add(place, what)
             elif isinstance(what, ModelCallStarted | ModelCallEnded):
@@ -316,6 +317,7 @@ class Recording:
             )
         if ends and not self.asked.failed and (self._is_open or self.asked.calls):
             self._cassette.end_run()
+        self.asked.run_usd = self.budget.spent()
         return self.asked
 
     def ask(
@@ -453,6 +455,8 @@ class Recording:
             verdict = replace(verdict, parameters_sha256=self._parameters[request.model])
         if is_answer(verdict):
             self._cassette.append(verdict)
+            with self._costs_lock:
+                self.asked.bills.add(verdict)
         return verdict
 
     def _add_answer(self, request: VerdictRequested, verdict: Verdict) -> None:
@@ -485,6 +489,7 @@ class Recording:
             return
         with self._costs_lock:
             self._replies.add(event)
+            self.asked.bills.add(event)
             costs = self.asked.cost_usd
             if isinstance(event, ModelCallStarted):
                 self.asked.calls[event.model] += 1

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Protocol, cast
 
 import msgspec
 
+from quorum.connectors.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models import ModelClient
-from quorum.connectors.models.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import FREE, OTHERS, CallError, Reply
 from quorum.connectors.voters import Answer, Failure
@@ -184,6 +184,7 @@ class Batches:
                     self.invalid.add((batch.model, request.prompt_sha256))
                 else:
                     self._ledger.record_answer(request, answer, batch.latency_ms)
+                self._ledger.budget.take_over(started)
                 self._book(ended)
         path.unlink()
         if OTHERS in results:

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
+from quorum.replay.cassette.question_bills import QuestionBills
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, is_answer
 from quorum.runs.answer_coverage import AnswerCoverage, lack_of
 from quorum.runs.cassette import RunMark, read_entries
@@ -41,10 +42,13 @@ class Asked:
         """Requests that were not sent, or that failed without a result to keep, by model, parameters and prompt."""
         self.calls: Counter[str] = Counter()
         self.cost_usd: dict[str, Decimal] = {}
+        self.run_usd = NOTHING
+        """Cost of all calls of the recording, with those of its interrupted or killed attempts."""
         self.coverage: dict[str, AnswerCoverage] = {}
         """How each model has answered all questions of the recorded span, including those asked earlier."""
         self.servers: set[tuple[str, str, str]] = set()
         """Model, parameters and server of the answers that `load_asked` has read."""
+        self.bills = QuestionBills()
 
 
 class ReplayGateway:
@@ -71,6 +75,7 @@ class ReplayGateway:
         self._voters = {name: voter for name, voter in voters.items() if is_asking and name in book.models}
         self._coverage: dict[str, AnswerCoverage] = defaultdict(AnswerCoverage)
         self._parameters = parameters_of(book)
+        self._billed: set[Key] = set()
         self._last: dict[str, tuple[Answer, Verdict]] = {}
         """Each offline voter's last answer, and its verdict. One without texts gives the same answer for days."""
 
@@ -114,6 +119,8 @@ class ReplayGateway:
             verdict = self._failure(request)
             count.unanswered += 1
             count.over_budget += verdict.reason == "over_budget"
+        if parameters:
+            self._count_lost_calls(request, count)
         if type(verdict) is VerdictFailed:
             count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
             count.first_failure = count.first_failure or verdict.detail
@@ -122,6 +129,13 @@ class ReplayGateway:
         if type(verdict) is VerdictGiven and verdict.model_version:
             count.versions[verdict.model_version] = count.versions.get(verdict.model_version, 0) + 1
         return verdict
+
+    def _count_lost_calls(self, request: VerdictRequested, count: AnswerCoverage) -> None:
+        """Add what was paid for a question without leaving an answer, once for all requests with the same prompt."""
+        key = self.key(request)
+        if key not in self._billed and (lost_usd := self._asked.bills.lost_usd(request, self._asked.failed.get(key))):
+            self._billed.add(key)
+            count.lost_usd = (count.lost_usd or NOTHING) + lost_usd
 
     def key(self, request: VerdictRequested) -> Key:
         """Return the key under which a request's answer is recorded."""
@@ -279,6 +293,7 @@ def load_asked(cassette: Path) -> Asked:
     asked = Asked(RecordedVerdicts())
     servers = dict[str, str]()
     for place, _, what in read_entries(cassette):
+        asked.bills.add(what)
         if isinstance(what, RunMark) and not what.ended:
             servers = what.servers
         elif isinstance(what, VerdictGiven | VerdictFailed) and is_answer(what):

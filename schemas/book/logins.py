@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from quorum.schemas.api_keys import FoundKey, is_key, keys_in_text
-from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.logins import HIDDEN, has_login, without_logins
 

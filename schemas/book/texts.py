@@ -105,4 +105,4 @@ class DocumentSettings(Section, frozen=True, kw_only=True):
     """Number of passages that a question quotes for each instrument."""
     per_day_usd: Amount = DEFAULT_SEARCHES_USD
     """Maximum spending on searches of the library per UTC day, in USD. It matters only if the library uses Amazon Titan
-    embeddings, which charge for each query. All searches of the same library count toward the cap."""
+    embeddings, which charge for each query. All searches of the book on this machine count toward the cap."""

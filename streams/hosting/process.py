@@ -109,8 +109,8 @@ def model_api_keys(books: Sequence[Book]) -> list[str]:
 
     Raises BookError if a model has no key or no price, because the gateway could not call it.
     """
+    from quorum.connectors.budget import CappedBudget
     from quorum.connectors.models import model_clients
-    from quorum.connectors.models.budget import CappedBudget
     from quorum.connectors.models.keys import NO_KEY, address_of
 
     keys: set[str] = set()

@@ -19,8 +19,8 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.connectors.budget import OverBudgetError
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
-from quorum.connectors.models.budget import OverBudgetError
 from quorum.connectors.models.chat import Chat, Message, Turn
 from quorum.connectors.models.client import (
     MIN_CALL_S,

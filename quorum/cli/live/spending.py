@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from quorum.cli.model_spending import ask_consent
 from quorum.cli.printing import tell, warn
 from quorum.connectors.documents.library import unbudgeted_searches
+from quorum.connectors.feeds.consent import has_agreed, remember_yes
 from quorum.connectors.feeds.settings import X_USD_PER_POST, Kind, XFeed
-from quorum.connectors.feeds.spending import FeedSpending
 from quorum.connectors.models.running_costs import DayCost, day_cost, model_ids, most_per_day, paid_voters, unbudgeted
 from quorum.display.output import dollars
 from quorum.runtime.allowance import THREE_WAYS
@@ -83,11 +83,10 @@ def agreed_feeds(feeds: Mapping[str, Kind], *, yes: bool, is_required: bool) -> 
         cap = DEFAULT_PER_DAY_USD if feed.per_day_usd is None else feed.per_day_usd
         posts = f"{int(cap / X_USD_PER_POST):,} posts at ${X_USD_PER_POST}"
         price = f"up to {dollars(cap)} a day ({posts}, which common words will likely reach)"
-        spending = FeedSpending(name, feed)
-        if feed.per_day_usd is not None or spending.is_agreed:
+        if feed.per_day_usd is not None or has_agreed(name, feed):
             tell(f"the feed {name} spends {price}")
         elif _consents(f"{price} for the feed {name}", FEED_WAYS, yes=yes, is_required=is_required):
-            spending.agree()
+            remember_yes(name, feed)
         else:
             continue
         agreed[name] = replace(feed, per_day_usd=cap)

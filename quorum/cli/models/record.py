@@ -74,10 +74,11 @@ def record(
         asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
     calls = sum(asked.calls.values())
     cost = sum(asked.cost_usd.values())
+    in_all = f" (${asked.run_usd:.6f} with earlier attempts)" if asked.run_usd > cost else ""
     failures = len(asked.failed) + asked.unusable
     say(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
-        f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
+        f" by {calls:,} calls for ${cost:.6f}{in_all}; {cassette} contains {len(asked.recorded):,} answers"
     )
     warn(*of_versions(asked.coverage))
     if reasons := unanswered(asked) + unusable(asked):

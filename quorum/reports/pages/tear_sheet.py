@@ -292,14 +292,21 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
         yield cost("Funding", futures.funding_paid, f"{futures.funding_payments:,} payments")
     for reason, amount in (summary.overnight or {}).items():
         yield cost(reason.capitalize(), amount, "received" * (amount < 0))
+    lost_usd = float(sum(each.lost_usd or 0 for each in _coverage(summary)))
+    bill_usd += lost_usd
     if bill_usd or verdicts:
-        detail = "; ".join(filter(None, (verdicts, "not in the return" * (bill_usd > 0))))
+        lost = f"up to {number(lost_usd)} of it for calls that were cut off or left no answer" * (lost_usd > 0)
+        detail = "; ".join(filter(None, (verdicts, lost, "not in the return" * (bill_usd > 0))))
         yield Cost("Model cost in USD", bill_usd, number(bill_usd), detail)
+
+
+def _coverage(summary: Summary | Unlogged) -> list[AnswerCoverage]:
+    return list(msgspec.convert(summary.run.get("coverage") or {}, dict[str, AnswerCoverage]).values())
 
 
 def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
     """Return what the models' answers cost in this run, and when they were recorded, in USD."""
-    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, AnswerCoverage]).values()
+    covered = _coverage(summary)
     return float(sum(x.cost_usd for x in covered)), float(sum(x.recorded_cost_usd for x in covered))
 
 

@@ -14,7 +14,7 @@ from uuid import uuid4
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
-from quorum.connectors.models.budget import CappedBudget
+from quorum.connectors.budget import CappedBudget
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
 from quorum.replay.cassette.find_questions import MOSTLY, ArchiveSpan, record_span, unanswered, unusable
 from quorum.replay.cassette.gateway import parameters_of

@@ -54,7 +54,7 @@ def ask_models(
         ends = book is distinct[-1]
         asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
         check_answered(book, asked)
-        usd += sum(asked.cost_usd.values())
+        usd = asked.run_usd  # the books share one recording
     paid = f"Models cost ${usd:,.4f} in this sweep; returns are before these costs."
     varied = (
         f"The settings may change the questions in {len(distinct):,} ways, so rows can differ by their answers alone."

@@ -15,12 +15,12 @@ import msgspec
 import pyarrow as pa
 from confluent_kafka import KafkaException, TopicPartition
 
-from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
+from quorum.connectors.budget import CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
 from quorum.connectors.models.provider import FREE, CallError
 from quorum.lake.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.voters import EVERY_MODEL, BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
@@ -182,14 +182,10 @@ class Measurer:
             hour_ends_at = hour.opened + INTERVAL_NS
             self._published_by_id = self._read_published(hour_ends_at)
 
-            # `agreed` says that no model needs the user's further consent to spend up to the cap.
-            settings = BudgetSettings(per_day_usd=self._cap_usd, agreed=(EVERY_MODEL,))
-            budget = CappedBudget(settings, _log_budget_alert)
-
-            # Charge what was spent before a restart, up to the cap: more cannot be reserved.
+            # The operator has named the cap on the command line, which is their consent.
+            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap_usd), _log_budget_alert, agreed=[NAME])
             earlier = self._spending.read()
-            spent_usd = min(earlier.usd, self._cap_usd)
-            budget.settle(budget.reserve(NAME, spent_usd, earlier.day * NS_PER_DAY), spent_usd)
+            budget.charge(NAME, earlier.usd, earlier.day * NS_PER_DAY)
             self._budget = budget
         return self._budget
 
@@ -233,8 +229,7 @@ class Measurer:
 
     def _store_spending(self, budget: CappedBudget, now: int) -> None:
         """Durably store what the budget has spent or reserved today, over all models."""
-        daily_cap = next(cap for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
-        self._spending.write(DailySpending(now // NS_PER_DAY, daily_cap.spent_usd))
+        self._spending.write(DailySpending(now // NS_PER_DAY, budget.spent_today(now)))
 
     def _record_failure(self, call_id: str, error: CallError) -> None:
         """Tell the circuit breaker of a failed call. Only the service's own failures count towards opening it."""

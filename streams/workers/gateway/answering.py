@@ -11,8 +11,8 @@ from logging import getLogger
 from queue import SimpleQueue
 from typing import get_args
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import close_clients, model_clients
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Voter, offline_voters
 from quorum.replay.cassette.recorded import Verdict
 from quorum.schemas.alerts.catalog import Alert

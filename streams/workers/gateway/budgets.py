@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from queue import SimpleQueue
 from typing import Protocol
 
-from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
+from quorum.connectors.budget import Budget, CapAlert, CappedBudget
 from quorum.connectors.models.running_costs import agreed_voters
 from quorum.connectors.voters import Voter
-from quorum.runtime.allowance import Allowance
+from quorum.runtime.allowance import NO_ALLOWANCE
 from quorum.schemas.alerts.catalog import Alert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_event
 from quorum.schemas.book.book import Book
@@ -47,10 +47,7 @@ class BudgetAccount:
         self.log: CallWriter | None = None
         self._alert = alert
         self._clock = clock
-
-        # A one-off command may spend a small allowance without asking. A live book spends indefinitely, so its
-        # allowance is empty, and its first paid call needs the user's consent.
-        self.budget = CappedBudget(book.budget, self._on_cap_alert, Allowance(), agreed_voters(book))
+        self.budget = CappedBudget(book.budget, self._on_cap_alert, NO_ALLOWANCE, agreed_voters(book), payer=book.name)
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
 
     def record_call(self, event: CallEvent) -> None:

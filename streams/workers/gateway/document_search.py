@@ -4,8 +4,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 
 from quorum.connectors.documents import embeddings, library_of, passages_for
-from quorum.connectors.documents.library import unbudgeted_searches
-from quorum.runtime.allowance import NEEDS_CONSENT
+from quorum.runtime.allowance import NO_ALLOWANCE
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
@@ -37,10 +36,7 @@ class DocumentSearch:
             return None
         book = self._books[request.book]
         try:
-            # A search that costs money needs a budget or the consent of the user.
-            if unbudgeted_searches(book) - set(book.budget.agreed):
-                return request.answer(self._clock(), failure=as_name(f"{NEEDS_CONSENT}: write documents.per_day_usd"))
-            passages = passages_for(book, request)
+            passages = passages_for(book, request, NO_ALLOWANCE)
         except Exception as error:  # noqa: BLE001 - the votes go on, whatever fails here
             reason = str(error) if isinstance(error, QuorumError) else f"the search failed ({type(error).__name__})"
             return request.answer(self._clock(), failure=as_name(reason))
@@ -60,5 +56,5 @@ class DocumentSearch:
 
 def _load_embedding_model(book: Book) -> None:
     """Load the embedding model of a book's documents, so that the first search does not have to wait for that."""
-    if library := library_of(book):
+    if library := library_of(book, NO_ALLOWANCE):
         embeddings.embedder(library.model)

@@ -5,6 +5,7 @@ from contextlib import closing
 from quorum.connectors.models import model_clients
 from quorum.connectors.models.agent.tools import Lookup, without_data
 from quorum.replay.point_in_time import Known
+from quorum.runtime.allowance import NO_ALLOWANCE
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -32,7 +33,7 @@ class _ToolDataReader:
     def __init__(self, event_log: EventLog, book: Book, now: int) -> None:
         """Prepare to read the book's journal, and which of its texts were vetted. Nothing is read yet."""
         # This holds the market data and news that tools may look up, and calls `_catch_up` before each lookup.
-        self.history = Known(book, self._catch_up)
+        self.history = Known(book, self._catch_up, NO_ALLOWANCE)
         since = max(0, now - self.history.reach_ns)
         self._journal = event_log.tail(JOURNAL, book.name, since)
         self._vetting_results = event_log.tail(TOPIC_OF[NewsVetted], book.name, since)

@@ -11,9 +11,9 @@ import yaml
 
 from quorum.books.files import parse_settings
 from quorum.cli.live.spending import agreed_book, agreed_feeds, agreed_restart, changes_more_than_consent
+from quorum.connectors.budget import OverBudgetError
 from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.x import X
-from quorum.connectors.models.budget import OverBudgetError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import book_of, settings_of
 from quorum.schemas.errors import QuorumError

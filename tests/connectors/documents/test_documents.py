@@ -11,11 +11,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.documents.embeddings import TITAN, _titan
 from quorum.connectors.documents.files import DocumentFields, passages_of, read_documents
 from quorum.connectors.documents.library import Document, Library, library_of, undocumented
 from quorum.connectors.models.prompts import render
 from quorum.runs.rundir import RunDir
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -223,7 +225,8 @@ def test_another_future_changes_no_earlier_question_and_the_audit_needs_no_libra
 
 def test_titans_cap_holds_for_all_who_search_a_library(tmp_path: Path) -> None:
     Library(tmp_path / "d", create_with="titan").add(Document("d", "market", 1, "s", "t", {1: "Calm."}))
-    one, other = (Library(tmp_path / "d", per_day_usd=Decimal("0.00003")) for _ in range(2))
+    cap = BudgetSettings(per_day_usd=Decimal("0.00003"))
+    one, other = (Library(tmp_path / "d", budget=CappedBudget(cap, payer="b")) for _ in range(2))
     assert texts(one, "calm " * 200, at(0)) == texts(other, "calm " * 200, at(0)) == ["Calm."]
     with pytest.raises(QuorumError, match=r"raise documents\.per_day_usd"):
         texts(other, "wild " * 200, at(0))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.budget import CappedBudget
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models.comprehend import Comprehend, ComprehendVoter, cost, readable
 from quorum.connectors.models.http_errors import ABOUT_ACCOUNT
 from quorum.connectors.models.provider import CallError

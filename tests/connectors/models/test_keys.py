@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import model_clients, provider_of
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.keys import NO_KEY, address_of
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.parse import parse_book

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 
-from quorum.connectors.models.budget import Budget, OverBudgetError
+from quorum.connectors.budget import Budget, OverBudgetError
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import parameters_sha256
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter

@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from quorum.connectors.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models import close_clients, model_clients
-from quorum.connectors.models.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models.prices import worst_calls
 from quorum.connectors.models.provider import parameters_in
 from quorum.replay.cassette.find_questions import estimate_of

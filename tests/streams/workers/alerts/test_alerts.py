@@ -21,7 +21,7 @@ from quorum.agents.step import advance_to
 from quorum.connectors.alerts.message import REPEAT, AlertMessage
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
-from quorum.connectors.models.budget import CapAlert
+from quorum.connectors.budget import CapAlert
 from quorum.schemas.alerts.catalog import Alert, Problem
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book

@@ -6,7 +6,7 @@ from decimal import Decimal
 import msgspec
 import pytest
 
-from quorum.connectors.models.budget import OverBudgetError
+from quorum.connectors.budget import OverBudgetError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import ModelClient, provider_of
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.provider import Provider
 from quorum.connectors.voters.protocol import Answer
 from quorum.schemas.base import NS_PER_MIN

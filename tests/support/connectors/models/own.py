@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import close_clients, model_clients
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Voter
 from quorum.schemas.book.book import Book, Instrument, ModelSettings
 from quorum.schemas.book.code import Code

@@ -13,10 +13,10 @@ import msgspec
 
 from quorum.archive.layout import SCHEMAS
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.agent.server import serving
 from quorum.connectors.models.agent.session import ToolSession
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Answer, computed
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.backtest import Data, backtest

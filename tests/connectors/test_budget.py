@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.models.budget import CapAlert, CappedBudget, Hold, OverBudgetError
+from quorum.connectors.budget import CapAlert, CappedBudget, Hold, OverBudgetError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from tests.support.connectors.models.calls import T0, D, ended, started

@@ -1,5 +1,7 @@
-"""Spending caps for model calls. The worst-case cost of a call is reserved before it is made, so no cap is ever
-exceeded. A call that no budget of the user's covers must also fit into the command's allowance.
+"""The gate through which models, searches of documents and feeds are paid.
+
+The worst-case cost of a call is reserved before it is made, so no cap is ever exceeded. A call that the user has not
+agreed to pay for must also fit into the command's allowance.
 
 Amounts are exact. The actual cost replaces the worst case once it is known; a call whose outcome is unknown costs its
 worst case. A call counts toward the UTC hour and day in which it began.
@@ -7,11 +9,13 @@ worst case. A call counts toward the UTC hour and day in which it began.
 
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
+from quorum.connectors.daily_bill import DailyBill
 from quorum.display.output import dollars
 from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, THREE_WAYS, Allowance
 from quorum.schemas.alerts.catalog import Alert, Problem
@@ -105,29 +109,38 @@ class _Account:
     cap: Decimal
     spent: Decimal = NOTHING
     reserved: Decimal = NOTHING
+    elsewhere: Decimal = NOTHING
+    """What this machine's bill has on top of both, from other folders and processes."""
     alerted: set[bool] = field(default_factory=set)
     """`CapAlert.reached` of the alerts so far."""
 
+    @property
+    def used(self) -> Decimal:
+        """All that counts toward the cap."""
+        return self.spent + self.reserved + self.elsewhere
+
     def refusal(self, worst: Decimal) -> str:
         """Return why a call exceeds the cap, or an empty string if it does not."""
-        if self.spent + self.reserved + worst <= self.cap:
+        if self.used + worst <= self.cap:
             return ""
         name = _cap_name(self.model, self.span)
         if self.span == "call":
             return f"the call may cost {dollars(worst)}, and the budget of {name} is {dollars(self.cap)}"
         open_calls = f" and {dollars(self.reserved)} under way" if self.reserved else ""
+        others = f", {dollars(self.elsewhere)} of them by other commands" if self.elsewhere else ""
         return (
             f"the call may cost {dollars(worst)}, and of the budget of {name}, {dollars(self.cap)},"
-            f" {dollars(self.spent)} are spent{open_calls}"
+            f" {dollars(self.spent + self.elsewhere)} are spent{others}{open_calls}"
         )
 
     def alerts(self, at: int, *, refused: bool = False) -> Iterator[CapAlert]:
         """Yield the alerts that are due and have not been raised before."""
+        spent = self.spent + self.elsewhere
         for reached, share in ((False, ALERT_SHARE), (True, 1)):
-            is_due = (reached and refused) or (self.spent > 0 and self.spent >= self.cap * share)
+            is_due = (reached and refused) or (spent > 0 and spent >= self.cap * share)
             if is_due and reached not in self.alerted:
                 self.alerted.add(reached)
-                yield CapAlert(self.model, self.span, self.cap, self.spent, reached, at)
+                yield CapAlert(self.model, self.span, self.cap, spent, reached, at)
 
 
 class CappedBudget:
@@ -139,16 +152,21 @@ class CappedBudget:
         alert: Callable[[CapAlert], None] = lambda _: None,
         allowance: Allowance = COMMAND,
         agreed: Collection[str] = (),
+        *,
+        payer: str = "",
     ) -> None:
         """`alert` is called once per cap and span when 80 % is spent, and once when the cap is reached.
 
         It runs in the thread that caused the alert, without a lock held. `allowance` pays for the models that no cap of
-        the user's covers, unless they are among the `agreed`.
+        the user's covers, unless they are among the `agreed`. All budgets of one `payer` on this machine, such as a
+        book's name, share the caps per hour and day.
         """
         self._budget = budget
         self._alert = alert
         self._allowance = allowance
         self._agreed = agreed
+        self._bill = DailyBill(payer) if payer else None
+        self._on_bill: set[Hold] = set()
         self._on_allowance: set[Hold] = set()
         self._refused_on_day: dict[str, int] = {}
         self._lock = threading.Lock()
@@ -170,7 +188,7 @@ class CappedBudget:
     def reserve(self, model: str, worst_usd: Decimal, at: int) -> Hold:
         """Reserve the worst-case cost of a call that begins at `at`. Raises OverBudgetError, which names the cap."""
         _check(worst_usd)
-        with self._lock:
+        with self._lock, self._with_bill(model, at):
             for account in self._accounts_of(model, at, in_run=True):
                 if reason := account.refusal(worst_usd):
                     error = OverBudgetError(reason, model=model)
@@ -179,7 +197,7 @@ class CappedBudget:
             else:
                 has_consent = model in self._agreed or self._budget.covers(model)
                 if has_consent or self._allowance.take(worst_usd):
-                    hold = self._add_hold(model, worst_usd, at, in_run=True)
+                    hold = self._add_own_hold(model, worst_usd, at)
                     if not has_consent:
                         self._on_allowance.add(hold)
                     return hold
@@ -194,6 +212,21 @@ class CappedBudget:
         with self._lock:
             alerts = self._settle(hold, actual_usd)
         self._send_alerts(alerts)
+
+    def charge(self, model: str, usd: Decimal, at: int) -> None:
+        """Count a cost that could not be reserved, because the service decides how much it sends."""
+        _check(usd)
+        with self._lock:
+            with self._with_bill(model, at):
+                hold = self._add_own_hold(model, usd, at)
+            alerts = self._settle(hold, usd)
+        self._send_alerts(alerts)
+
+    def take_over(self, started: ModelCallStarted) -> None:
+        """Let the end of an earlier process's call, which `apply` will get, also correct this machine's bill."""
+        with self._lock:
+            if hold := self._logged_calls.get(started.id):
+                self._on_bill.add(hold)
 
     def attach(self, hold: Hold, started: ModelCallStarted) -> None:
         """Keep a call's reservation until `apply` gets the end of the call, as for one of an earlier process."""
@@ -238,14 +271,44 @@ class CappedBudget:
             return sum(self._spent.values(), NOTHING)
 
     def caps(self, at: int) -> list[CapSpent]:
-        """Return how much of each cap is spent, for the run and for the hour and day of `at`."""
+        """Return how much of each cap is spent, for the run and for the hour and day of `at`.
+
+        What other processes have spent is as of the last call.
+        """
         with self._lock:
             return [
-                CapSpent(model, account.span, account.cap, account.spent + account.reserved)
+                CapSpent(model, account.span, account.cap, account.used)
                 for model in (ALL, *self._budget.models)
                 for account in self._accounts_of(model, at, in_run=True)
                 if account.model == model and account.span != "call"
             ]
+
+    def spent_today(self, at: int) -> Decimal:
+        """Return what counts toward the daily cap on all models, on the day of `at`; 0 if there is no such cap."""
+        with self._lock, self._with_bill(ALL, at):
+            accounts = self._accounts_of(ALL, at, in_run=False)
+            return sum((account.used for account in accounts if account.span == "day"), NOTHING)
+
+    @contextmanager
+    def _with_bill(self, model: str, at: int) -> Iterator[None]:
+        """Add other processes' spending to the accounts that a call draws on, and let none spend during the block."""
+        if self._bill is None:
+            yield
+            return
+        with self._bill.locked(at):
+            for account in self._accounts_of(model, at, in_run=False):
+                if account.span != "call":
+                    billed = self._bill.spent(account.model, at // NS_PER_HOUR if account.span == "hour" else None)
+                    account.elsewhere = max(billed - account.spent - account.reserved, NOTHING)
+            yield
+
+    def _add_own_hold(self, model: str, worst: Decimal, at: int) -> Hold:
+        """Add the hold of a call that this process makes. The caller has locked the bill."""
+        hold = self._add_hold(model, worst, at, in_run=True)
+        if self._bill and worst:
+            self._bill.append(model, at, worst)
+            self._on_bill.add(hold)
+        return hold
 
     def _consent_alerts(self, model: str, at: int) -> Iterator[CapAlert]:
         """Yield an alert for the first call of a model in a day that lacks consent."""
@@ -268,6 +331,10 @@ class CappedBudget:
         if hold not in self._open:
             raise ValueError(f"hold {hold.number} of model {hold.model!r} was settled before, or is of another budget")
         accounts, in_run = self._open.pop(hold)
+        if self._bill and hold in self._on_bill:
+            self._on_bill.remove(hold)
+            with self._bill.locked(hold.at):
+                self._bill.append(hold.model, hold.at, hold.worst_usd, actual)
         if hold in self._on_allowance:
             self._on_allowance.remove(hold)
             self._allowance.settle(hold.worst_usd, actual)

@@ -25,7 +25,7 @@ from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, Allowance, NoConsen
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.texts import DEFAULT_SEARCHES_USD
-from quorum.schemas.book.voters import TITAN, BudgetSettings
+from quorum.schemas.book.voters import SEARCHES_LIMIT, TITAN, BudgetSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.parts import Passage
@@ -110,7 +110,9 @@ class Library:
             hold = self._budget.reserve(TITAN, usd, time.time_ns())
         except OverBudgetError as error:
             if error.code == "needs_consent":
-                raise NoConsentError(f"{NEEDS_CONSENT}: confirm it in a terminal, or add --yes") from None
+                raise NoConsentError(
+                    f"{NEEDS_CONSENT}: add --yes, or set documents.per_day_usd in a trusted book"
+                ) from None
             raise ArchiveError("today's budget for Titan is used up; raise documents.per_day_usd") from None
         self._budget.settle(hold, usd)
 
@@ -198,12 +200,16 @@ def library_of(book: Book, allowance: Allowance = COMMAND) -> Library | None:
 
 def covers_searches(book: Book) -> bool:
     """Return whether a limit that the user has agreed to bounds the cost of a book's searches."""
-    return book.documents.per_day_usd != DEFAULT_SEARCHES_USD or book.budget.covers("")
+    if book.documents is None or SEARCHES_LIMIT in book.budget.agreed_limits:
+        return True
+
+    # Searches do not count toward `budget`, so consent to it reaches only as far as their usual few cents.
+    return book.budget.covers("") and book.documents.per_day_usd <= DEFAULT_SEARCHES_USD
 
 
 def unbudgeted_searches(book: Book) -> set[str]:
     """Return the name of the embedding model if a book pays for searches, and no limit of the user's covers them."""
-    if book.documents and (book.retrieves or book.has_tools) and not covers_searches(book):
+    if (book.retrieves or book.has_tools) and not covers_searches(book):
         with suppress(ArchiveError):  # a library that cannot be searched costs nothing
             if library := library_of(book):
                 return {library.model} & {TITAN}

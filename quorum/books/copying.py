@@ -9,6 +9,7 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
+from quorum.books.consent import agreed_to
 from quorum.books.files import parse_settings, with_instruments, written_settings
 from quorum.books.starter import SCHEMA_FILE
 from quorum.connectors.store.protocol import S3_PREFIX
@@ -22,7 +23,6 @@ from quorum.schemas.book.logins import with_hidden_logins
 from quorum.schemas.book.origins import ORIGINS, entries_of, fields_of, with_origins
 from quorum.schemas.book.parse import without_derived
 from quorum.schemas.book.settings import Section
-from quorum.schemas.book.voters import EVERY_MODEL
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
@@ -80,8 +80,7 @@ def _seen_from(folder: Path, written: str, run: Path) -> str:
 
 def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     """Return the fewest settings that give a book, without its operators and accounts. Its code must be in `folder`."""
-    written = tuple(id for id in book.budget.agreed if id == EVERY_MODEL)  # a yes was for the book that ran
-    book = without_idle(replace(book, operators={}, accounts={}, budget=replace(book.budget, agreed=written)))
+    book = without_idle(replace(agreed_to(book), operators={}, accounts={}))  # consent was for the book that ran
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
         for each in (_chosen_in(book, book), msgspec.to_builtins(book))

@@ -12,10 +12,11 @@ from typing import Any
 import msgspec
 
 from quorum.archive.calendars import with_calendars
+from quorum.books.consent import agreed_in, agreed_to, limits_in, with_consent
 from quorum.books.daily_job import up_to_date
 from quorum.books.definitions import with_definitions
 from quorum.books.hints import explained
-from quorum.books.overrides import assignments, overridden
+from quorum.books.overrides import assignments, environment_values, overridden
 from quorum.books.prompt_file import prompt_of
 from quorum.books.read_errors import reading
 from quorum.books.universe import with_archive, with_universe, without_places
@@ -23,20 +24,19 @@ from quorum.books.unused import name_unused
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.files.strict_yaml import parse_yaml, read_text, read_yaml
 from quorum.runs.time_span import parse_time
-from quorum.runtime.environment import JOB, is_job
-from quorum.schemas.book.book import Book
+from quorum.runtime.environment import JOB, is_job, own_keys
+from quorum.schemas.book.book import Book, spending_limits
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.origins import OF_INSTRUMENTS, with_origins
 from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.strategy import RULE_NAMES
-from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
 from quorum.schemas.migrations.books import as_the_user_stated, settings_as_they_ran
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
 from quorum.user_code.consent import admit, gets_keys
-from quorum.user_code.trust import allow_without_keys, trust
+from quorum.user_code.trust import allow_without_keys, is_own_budget, trust
 from quorum.user_code.weights import read_weights
 
 DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
@@ -49,13 +49,13 @@ def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str |
     return build_book(read_settings(path, overrides, archive), path)
 
 
-def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False) -> Book:
+def build_book(settings: dict[str, Any], path: Path, running: Book | None = None, *, is_sample: bool = False) -> Book:
     """Build and validate a book from settings, as if they were read from the file `path`. This runs its Python files.
 
     Raises BookError like `load_book`. `is_sample` is for a book that only tries out a rule and is never traded; it
     skips `require_checked`.
     """
-    book = admit_book(settings, path)
+    book = admit_book(settings, path, running)
     if not is_sample:
         require_checked(book, path)
     if book.code or book.strategy.settings or any(book.prompts):
@@ -65,21 +65,22 @@ def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False)
     return book
 
 
-def admit_book(settings: dict[str, Any], path: Path) -> Book:
+def admit_book(settings: dict[str, Any], path: Path, running: Book | None = None) -> Book:
     """Build a book, and check that its Python files are trusted, without running them.
 
-    For an untrusted file, ask the user or withhold the secret keys.
+    For an untrusted file, ask the user or withhold the secret keys. A key that is written in the book is refused,
+    unless the `running` book, which this one continues, has it already.
     """
     files: dict[Path, Code] = {}
-    book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)))
+    book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)), running)
     admit(files, [each.api_key_env for each in book.models.values()])
     name_unused(book, path)
     return book
 
 
 def book_digest(book: Book) -> str:
-    """Return the SHA-256 of all settings, including the contents of the files that they name."""
-    return sha256(msgspec.json.encode(book, order="deterministic")).hexdigest()
+    """Return the SHA-256 of all settings, including the contents of the files that they name, without consent."""
+    return sha256(msgspec.json.encode(agreed_to(book), order="deterministic")).hexdigest()
 
 
 def require_checked(book: Book, path: Path) -> None:
@@ -93,16 +94,22 @@ def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: st
     return parse_settings(read_settings(path, overrides, archive), path)
 
 
-def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_code) -> Book:
-    """Build a book like `build_book`, without running any of its Python files."""
-    data = _load_files(with_written_budget(deepcopy(settings)), path, read)
+def parse_settings(
+    settings: dict[str, Any], path: Path, read: ReadCode = read_code, running: Book | None = None
+) -> Book:
+    """Build a book like `admit_book`, without asking for trust."""
+    data = _load_files(with_consent(deepcopy(settings), ()), path, read)
     try:
-        refuse_logins({"archive": data.get("archive")})  # before it is opened
+        refuse_logins(data, running, own_keys())  # before the archive is opened
         listed = with_definitions(with_universe(data, path.parent), path.parent)
         defined = with_calendars(listed)
-        return without_places(parse_book(with_origins(defined, from_data=_added_to(data, defined))), data)
+        book = without_places(parse_book(with_origins(defined, from_data=_added_to(data, defined)), running), data)
     except BookError as error:
         raise explained(error, settings).in_file(path) from None
+
+    # A limit that Quorum has printed is nobody's consent, whoever trusts the file.
+    stated_limits = filter(book.is_stated, spending_limits(book))
+    return agreed_to(book, set(agreed_in(settings)).intersection(stated_limits))
 
 
 def _added_to(written: dict[str, Any], defined: dict[str, Any]) -> list[str]:
@@ -122,21 +129,22 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     """Read a book's settings, then apply the environment's overrides, then each `PATH=VALUE` of `--set`.
 
     `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
+    Any consent that the file claims is replaced by the user's own; see `consent.py`.
     """
     data = written_settings(path)
+    in_file = limits_in(data)
+    agreed = in_file if in_file and is_own_budget(path) else []
     if _is_stored(path):
-        data = _stored(data)
+        data = restated(settings_as_they_ran(data))
     else:
         data = overridden(up_to_date(data), path)
         data = with_instruments(data, path)
-    return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
-
-
-def _stored(data: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings of a run's book. It spells out every default, so its daily limit is not the user's word."""
-    settings = restated(settings_as_they_ran(data))
-    budget = data.get("budget")
-    return settings | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
+        agreed += limits_in(environment_values())
+    if overrides:
+        assigned = assignments(overrides)
+        data = with_values(data, assigned)
+        agreed += limits_in(assigned)
+    return with_archive(with_consent(data, agreed), path.parent, archive)
 
 
 def written_settings(path: Path) -> dict[str, Any]:

@@ -55,7 +55,20 @@ def confirm_estimates(books: Sequence[Book], found: Sequence[Estimate], *, yes: 
     """Call `confirm_spending` for the estimates, except those that a budget of the user's covers in all books."""
     costs = [each for each in found if not all(book.budget.covers(each.model) for book in books)]
     likely = sum((each.likely_usd for each in costs), Decimal(0))
-    confirm_spending(likely, sum((each.worst_retried_usd for each in costs), Decimal(0)), yes=yes)
+    most = sum((each.worst_retried_usd for each in costs), Decimal(0))
+    if most > COMMAND.left and not yes:
+        tell_of_untrusted_budget(books[0])
+    confirm_spending(likely, most, yes=yes)
+
+
+def tell_of_untrusted_budget(book: Book) -> None:
+    """Say why the user is asked although the book has a budget, if that is so."""
+    from quorum.schemas.book.book import spending_limits
+
+    if any(book.is_stated(path) and path not in book.budget.agreed_limits for path in spending_limits(book)):
+        tell(
+            f"the budget of {book.name} is not your consent until you run `quorum strategy trust` on its file or folder"
+        )
 
 
 def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *, yes: bool) -> None:

@@ -35,6 +35,7 @@ from quorum.schemas.book.voting import EXTRAS
 from quorum.schemas.currencies import currency_of, money_of
 from quorum.schemas.errors import ArchiveError, BookError, FeedError, SecretError
 from quorum.schemas.zones import DAY_S
+from quorum.user_code.consent import claiming
 
 Entries = dict[str, dict[str, Any]]
 """Entries of a book's `instruments`, by id."""
@@ -230,7 +231,8 @@ class AskFolder:
             } | changed
             text = self._new_text() if self.is_new else with_sections(self.file.read_text("utf-8"), changed)
             parse_settings(parse_written(text), self.file)
-            write_book({self.file: text}, force=True)
+            with claiming([self.file] if self.is_new else []):  # a budget that the user adds is then their consent
+                write_book({self.file: text}, force=True)
 
     def _all_sections(self) -> dict[str, Any]:
         if self._instruments == self._saved:

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from quorum.books.consent import agreed_in, limits_in, with_consent
 from quorum.books.files import read_settings
 from quorum.books.universe import with_archive
 from quorum.schemas.book.code import Code
@@ -36,9 +37,11 @@ def changed_settings(
     if isinstance(book, Mapping):
         data = plain(book)
         path = IN_PYTHON
+        agreed = limits_in(data)
     elif isinstance(book, str | PathLike):
         data = read_settings(Path(book))
         path = Path(book)
+        agreed = agreed_in(data)
     else:
         raise BookError(f"a book is the path of a BOOK.yaml or a dict of its settings, not {type(book).__name__}")
     if changes.get("models") == {} and data.get("models"):
@@ -60,7 +63,8 @@ def changed_settings(
     listed = {name: value for name, value in changes.items() if name == "instruments"}
     paths = listed | {name: value for name, value in changes.items() if "." in name}
     data = after_change(_merged(data, plain(sections)), paths_in(sections))
-    return with_archive(with_values(data, plain(paths)), path.parent, archive), path
+    data = with_consent(with_values(data, plain(paths)), [*agreed, *limits_in(changes)])
+    return with_archive(data, path.parent, archive), path
 
 
 @contextmanager

@@ -7,8 +7,9 @@ from shutil import rmtree
 
 from msgspec.structs import replace
 
+from quorum.books.consent import limits_in
 from quorum.books.copying import settings_of, settings_yaml
-from quorum.books.files import load_book
+from quorum.books.files import load_book, written_settings
 from quorum.books.starter import write_book
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display.formats import iso
@@ -25,6 +26,7 @@ from quorum.strategies.host.loading import has_run, is_function
 from quorum.strategies.library import built_in_name
 from quorum.user_code.code import read_code
 from quorum.user_code.consent import claiming, gets_keys
+from quorum.user_code.trust import note_copied_budget
 
 BOOK = "book.yaml"
 STRATEGY = "strategy.py"
@@ -47,11 +49,13 @@ def save_book(run: Finished, function_file: str, folder: Path) -> Path:
         STRATEGY if is_function(code) else Path(code.file).name for code in run.book.code if not built_in_name(code)
     ]
     try:
-        with claiming(folder / name for name in files), FileAccess(folder, "written", BookError):
+        with claiming(folder / name for name in (*files, BOOK)), FileAccess(folder, "written", BookError):
             book = _with_files(run.book, function_file, folder)
             period = replace(book.replay, start=_time(sources.start_ns), end=_time(sources.end_ns))
             book = replace(book, archive=_archive(sources, folder), replay=period)
             write_book({folder / BOOK: settings_yaml(settings_of(book, folder))}, force=False)
+            if limits_in(written_settings(folder / BOOK)):  # the run may be a stranger's
+                note_copied_budget(folder / BOOK)
             _check_repeats(run, sources, folder / BOOK)
     except BaseException:
         rmtree(folder)

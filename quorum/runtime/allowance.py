@@ -1,4 +1,4 @@
-"""What a command may pay outside of a budget that the user wrote: $1, or the amount that they have confirmed.
+"""What a command may pay outside of a budget that the user has agreed to: $1, or the amount that they have confirmed.
 
 Every such call takes its worst-case cost from `COMMAND` before it is made. That holds nothing until a command opens it,
 so child processes, cluster workers and a server's jobs add nothing to the sum.
@@ -11,7 +11,10 @@ from quorum.runtime.environment import is_job
 from quorum.schemas.errors import QuorumError
 
 UNASKED_USD = Decimal(1)
-THREE_WAYS = "confirm it in a terminal, add --yes, or write a budget in the book, as in budget: {per_day_usd: 5}"
+THREE_WAYS = (
+    "confirm it in a terminal, add --yes, or write a budget in the book, as in budget: {per_day_usd: 5}, and agree to"
+    " it with `quorum strategy trust BOOK.yaml`"
+)
 NEEDS_CONSENT = "paying more needs your consent"
 """Begins the reason of each call that an allowance refuses."""
 

@@ -2,6 +2,8 @@
 
 An own file counts whatever its text, and so do the files in an own folder. Code in a topic, lake or run has no path. It
 counts as the user's own if the same text has run from such a file or folder, and otherwise needs its digest.
+
+The same trust makes the spending limits in a book, a matrix or a file of feeds the user's consent to pay.
 """
 
 import os
@@ -12,6 +14,7 @@ from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 
+from quorum.files.untrusted_paths import file_sha256
 from quorum.files.user_folders import user_path
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import ModelFile
@@ -22,6 +25,8 @@ WITHOUT_KEYS = "without-keys"
 FOLDERS = "folders"
 FILES = "files"
 HAS_RUN = "has-run"
+BUDGETS = "budgets"
+COPIES = "copies"
 """Subfolders of the trust folder."""
 
 
@@ -102,6 +107,31 @@ def is_own_folder(folder: Path) -> bool:
     return _exist(_mark_of(folder, FOLDERS))
 
 
+def trust_budget(file: Path) -> None:
+    """Record that the limits in this exact text of a file are the user's consent to pay. Raises BookError."""
+    _mark_text(file, BUDGETS)
+
+
+def note_copied_budget(file: Path) -> None:
+    """Record that Quorum has copied a file's limits from what may be a stranger's. Raises BookError.
+
+    They are no consent, even in the user's own folder, until the user edits or trusts the file.
+    """
+    _mark_text(file, COPIES)
+
+
+def is_own_budget(file: Path) -> bool:
+    """Return whether the spending limits in a file are the user's consent to pay."""
+    try:
+        digest = file_sha256(file, BookError)
+    except BookError:
+        return False
+    if _exist(trust_folder() / BUDGETS / digest):
+        return True
+    is_own = is_own_file(file) or is_own_folder(file.resolve().parent)
+    return is_own and not _exist(trust_folder() / COPIES / digest)
+
+
 def is_shared_folder(folder: Path) -> bool:
     """Return whether other people's files commonly land in a folder, or anyone can write to it."""
     usual = [Path(each).expanduser() for each in ("~", "~/Desktop", "~/Downloads")]
@@ -156,6 +186,12 @@ def _mark(path: Path, kind: str) -> None:
     if not _exist(_mark_of(path, kind)):
         with _recording(path, trust_folder() / kind):
             _mark_of(path, kind).write_bytes(os.fsencode(path.resolve()) + b"\n")
+
+
+def _mark_text(file: Path, kind: str) -> None:
+    mark = trust_folder() / kind / file_sha256(file, BookError)
+    with _recording(file, mark.parent):
+        mark.write_bytes(os.fsencode(file.resolve()) + b"\n")
 
 
 def _mark_of(path: Path, kind: str) -> Path:

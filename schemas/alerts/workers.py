@@ -73,7 +73,9 @@ WORKER_ALERTS: dict[str, AlertRow] = {
     "prices_released": AlertRow("info", "{instrument}: its prices of {day} are no longer held back", "stale-data"),
     # Budgets and models
     "feed_budget_unstated": AlertRow(
-        "critical", "the budget of feed {feed} is not stated, so it reads nothing; give it a per_day_usd", "budget"
+        "critical",
+        "the budget of feed {feed} is not stated, so it reads nothing; give it a per_day_usd in a trusted file",
+        "budget",
     ),
     "feed_budget_used_up": AlertRow(
         "critical", "the budget of feed {feed} per day (${cap_usd:f}) is used up; it waits for 00:00 UTC", "budget"
@@ -81,7 +83,7 @@ WORKER_ALERTS: dict[str, AlertRow] = {
     "budget_unstated": AlertRow(
         "critical",
         "the budget of model '{model}' is not stated, so it is not asked; to pay for it, confirm it in a terminal,"
-        " add --yes, or write a budget in the book, as in budget: {{per_day_usd: 5}}",
+        " add --yes, or write a budget in a trusted book, as in budget: {{per_day_usd: 5}}",
         "budget",
     ),
     "budget_stopped_call": AlertRow(

@@ -37,7 +37,7 @@ from quorum.schemas.book.settings import (
 from quorum.schemas.book.strategy import StrategySettings
 from quorum.schemas.book.texts import DocumentSettings, TextSettings
 from quorum.schemas.book.venue import VenueSettings
-from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voters import SEARCHES_LIMIT, BudgetSettings
 from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
@@ -331,6 +331,16 @@ class Book(Section, frozen=True, kw_only=True):
     def hosted_code(self) -> list[Code]:
         """The user's Python files that the strategy worker runs: the strategy and the risk checks, but no voters."""
         return [code for code in (self.strategy.code, self.risk.code) if code]
+
+
+def spending_limits(book: Book) -> dict[str, Decimal]:
+    """Return the limits on the sum of a book's paid calls, in USD by their paths."""
+    limits = book.budget.limits_on_sums("budget")
+    for name, caps in book.budget.models.items():
+        limits |= caps.limits_on_sums(f"budget.models.{name}")
+    if book.documents:
+        limits[SEARCHES_LIMIT] = book.documents.per_day_usd
+    return limits
 
 
 def decode_book(data: bytes, migrate: Callable[[bytes], bytes] = as_it_ran) -> Book:

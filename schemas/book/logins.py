@@ -59,11 +59,6 @@ def refuse_logins(settings: object, running: object = None, own_keys: Collection
         )
 
 
-def has_logins(settings: object) -> bool:
-    """Return whether a book contains a login."""
-    return next(_logins(settings, ()), None) is not None
-
-
 def with_hidden_logins(stored: Any, name: str = "") -> Any:  # noqa: ANN401 - any value of a parsed file
     """Return the settings of a stored book without the logins that an earlier release let in."""
     if isinstance(stored, dict) and not _is_code(stored):  # a Python file is known by the digest of its text

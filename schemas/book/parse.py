@@ -27,7 +27,7 @@ from quorum.schemas.book.idle import (
 )
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
-from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
+from quorum.schemas.book.logins import refuse_logins, with_hidden_logins
 from quorum.schemas.book.origins import ORIGINS, Origins, entry
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import OutOfBoundsError, Section, bounded, copied
@@ -41,11 +41,13 @@ Scalar = int | float | str | bool
 """A single value of a setting."""
 
 
-def parse_book(data: object) -> Book:
+def parse_book(data: object, running: Book | None = None) -> Book:
     """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.
 
-    No setting of the result is idle. Those that were are listed in its `origins.unused`.
+    No setting of the result is idle. Those that were are listed in its `origins.unused`. It contains no key,
+    apart from those that the `running` book has already.
     """
+    refuse_logins(data, running)
     written = book_as_stated(data)
     book = _without_vote(written)
     overrides = overrides_of(data)
@@ -72,7 +74,6 @@ def _without_vote(book: Book) -> Book:
 
 def book_as_stated(data: object) -> Book:
     """Build a book with its idle settings. Those may still contradict others, since they will be left out."""
-    refuse_logins(data)
     written = _without_printed_maker_fee(without_mark(data))
     try:
         filled: Any = _completed(_with_defaults(_with_sizing(written, overrides_of(data))))
@@ -285,8 +286,7 @@ def check_book(book: Book, running: Book | None = None) -> None:
 
     A safeguard may stay idle if it is so in the `running` book, which an earlier release may have started.
     """
-    if not has_logins(running):
-        refuse_logins(book)
+    refuse_logins(book, running)
     try:
         bounded(book)
     except msgspec.ValidationError as error:

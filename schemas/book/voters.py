@@ -2,16 +2,13 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from decimal import Decimal
 from typing import Annotated, Any, Literal, get_args
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.settings import Amount, Count, Delay, Section, Variable, within
-from quorum.schemas.book.texts import DEFAULT_SEARCHES_USD
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Note
 from quorum.schemas.prompts import Prompt
@@ -202,16 +199,17 @@ class Caps(Section, frozen=True, kw_only=True):
     """Maximum spending in one backtest, in USD. In live trading, it counts from the start of the process that calls the
     models (the gateway)."""
 
-    @property
-    def is_bounded(self) -> bool:
-        """Whether the sum of all calls has a limit. One per call is none."""
-        return any(usd is not None for usd in (self.per_hour_usd, self.per_day_usd, self.per_run_usd))
+    def limits_on_sums(self, section: str) -> dict[str, Decimal]:
+        """Return the limits that bound the sum of all calls, by their paths below `section`."""
+        limits = {"per_hour_usd": self.per_hour_usd, "per_day_usd": self.per_day_usd, "per_run_usd": self.per_run_usd}
+        return {f"{section}.{name}": usd for name, usd in limits.items() if usd is not None}
 
 
 DEFAULT_PER_DAY_USD = Decimal(10)
-EVERY_MODEL = "*"
 TITAN = "titan"
 """Stands for the searches of a library with Titan's embeddings in `budget.agreed`."""
+SEARCHES_LIMIT = "documents.per_day_usd"
+_Consents = Annotated[tuple[Annotated[str, Meta(max_length=512)], ...], Meta(max_length=1000)]
 
 
 class BudgetSettings(Caps, frozen=True, kw_only=True):
@@ -222,37 +220,20 @@ class BudgetSettings(Caps, frozen=True, kw_only=True):
 
     per_day_usd: Amount | None = DEFAULT_PER_DAY_USD
     """Maximum spending per UTC day, in USD. The default only limits what you have said yes to. A limit per hour, day or
-    run that you write yourself is your consent to spend that much."""
+    run is your consent to spend that much, if you give it in a command or write it in a file that you trust."""
     models: dict[str, Caps] = {}
     """Spending limits of individual models, as in `{claude: {per_day_usd: 2}}`. The keys are names from the section
     `models`."""
-    agreed: Annotated[tuple[Annotated[str, Meta(max_length=512)], ...], Meta(max_length=1000)] = ()
-    """Quorum's record of your consent under the default limit. It has the `model_id` of each model that you have
-    confirmed for a running book, or `*` if you have written the default of `per_day_usd` yourself."""
+    agreed: _Consents = ()
+    """Quorum's record of the `model_id` of each model that you have said yes to for a running book. In a file, it is
+    ignored."""
+    agreed_limits: _Consents = ()
+    """Quorum's record of the limits that are your consent, such as `budget.per_day_usd`. In a file, it is ignored."""
 
     def covers(self, model: str) -> bool:
-        """Return whether a limit that the user wrote bounds the spending on a model, or with "" on all of them."""
-        is_default = self.per_day_usd == DEFAULT_PER_DAY_USD and EVERY_MODEL not in self.agreed
-        written = replace(self, per_day_usd=None) if is_default else self
-        return written.is_bounded or self.models.get(model, Caps()).is_bounded
-
-
-def with_written_budget(settings: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings of a book's file, with `budget.agreed` if they state a daily limit at its default.
-
-    A stored book has every setting, so the value alone could not tell later that the user wrote it.
-    """
-    defaults = {EVERY_MODEL: ("budget", DEFAULT_PER_DAY_USD), TITAN: ("documents", DEFAULT_SEARCHES_USD)}
-    agreed = [id for id, (name, usd) in defaults.items() if _daily_limit(settings.get(name)) == usd]
-    budget = settings.get("budget", {})
-    return settings | {"budget": {"agreed": agreed} | budget} if agreed and isinstance(budget, dict) else settings
-
-
-def _daily_limit(section: object) -> Decimal | None:
-    with suppress(ArithmeticError):  # no number, which the book's parser reports
-        if isinstance(section, dict) and (usd := Decimal(str(section.get("per_day_usd")))).is_finite():
-            return usd
-    return None
+        """Return whether a limit that the user has agreed to bounds the spending on a model, or with "" on all."""
+        own_limits = self.models.get(model, Caps()).limits_on_sums(f"budget.models.{model}")
+        return any(path in self.agreed_limits for path in self.limits_on_sums("budget") | own_limits)
 
 
 def reserved_fields(body: object) -> Iterator[str]:

@@ -13,13 +13,20 @@ from quorum.schemas.migrations.v0_6 import books as v0_6
 
 def as_it_ran(stored: bytes) -> bytes:
     """Return the JSON of a stored book, with the values that it ran with. Raises msgspec.DecodeError."""
+    stored = _with_consent(stored)
     if not v0_4.has_stored(stored):
         return stored
     return msgspec.json.encode(settings_as_they_ran(msgspec.json.decode(stored)))
 
 
+def _with_consent(stored: bytes) -> bytes:
+    if not v0_6.lacks_agreed_limits(stored):
+        return stored
+    return msgspec.json.encode(v0_6.with_agreed_limits(msgspec.json.decode(stored, type=dict[str, Any])))
+
+
 def settings_as_they_ran(stored: dict[str, Any]) -> dict[str, Any]:
-    """Return what `as_it_ran` does, for settings that are already decoded."""
+    """Return what `as_it_ran` does, apart from consent, for settings that are already decoded."""
     return v0_4.with_free_nights(v0_4.without_rollout_horizon(stored))
 
 
@@ -32,6 +39,7 @@ def with_stored_origins(stored: dict[str, Any]) -> dict[str, Any]:
 
 def as_its_file_reads(stored: bytes) -> bytes:
     """Return the JSON of a stored book, with the values that its unedited file gets today. Raises DecodeError."""
+    stored = _with_consent(stored)
     if not v0_4.has_stored(stored):
         return stored
     settings = v0_4.without_rollout_horizon(msgspec.json.decode(stored))

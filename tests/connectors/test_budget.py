@@ -10,11 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.budget import CapAlert, CappedBudget, Hold, OverBudgetError
+from quorum.runtime.allowance import COMMAND
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from tests.support.connectors.models.calls import T0, D, ended, started
 
 CENTS = st.integers(0, 400).map(lambda cents: D(cents) / 100)
+
+
+@pytest.fixture(autouse=True)
+def _with_consent() -> None:
+    COMMAND.confirm(Decimal("Infinity"))
 
 
 @pytest.mark.parametrize(

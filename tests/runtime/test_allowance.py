@@ -245,6 +245,7 @@ def test_a_planted_bug_is_caught(model, monkeypatch, bug):
 )
 def test_a_yes_or_a_written_budget_pays_for_everything(model, budget, more, pays):
     write_book(model, budget=budget)
+    assert quorum("strategy", "trust", "b.yaml").code == 0
     result = quorum("models", "record", "b.yaml", "--cassette", "new", *more.split())
     assert (result.code, PRICE * model.bill > UNASKED_USD) == ((0, True) if pays else (2, False))
 
@@ -258,6 +259,7 @@ def test_a_yes_or_a_written_budget_pays_for_everything(model, budget, more, pays
 )
 def test_a_budget_that_an_earlier_release_generated_is_no_consent(model, generated):
     Path("b.yaml").write_text(Path("b.yaml").read_text() + generated)
+    assert quorum("strategy", "trust", "b.yaml").code == 0
     assert ("--yes" in enter(ONE_OFF["models record"][0]), model.requests) == (True, [])
 
 

@@ -6,10 +6,13 @@ from pathlib import Path
 import pytest
 
 import quorum as api
+from quorum.books.files import inspect_book
+from quorum.cli.live import book_files
 from quorum.schemas.api_keys import keys_in_text
 from quorum.schemas.book import logins
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.logins import LoginInBookError, refuse_logins
+from quorum.schemas.book.parse import check_book
 from quorum.schemas.logins import without_logins
 from tests.support.cli.commands import ROOT, quorum
 from tests.support.replay.archives import BTC
@@ -156,3 +159,24 @@ def test_a_run_that_has_a_key_still_opens_and_audits(monkeypatch):
     for line in ("audit run", "audit run --code given_rule.py", "explain run", "compare run run"):
         result = quorum(*line.split())
         assert (result.code, RANDOM in result.out + result.err) == (0, False), result
+
+
+def test_the_value_of_one_of_the_users_keys_is_refused_under_any_name(monkeypatch):
+    monkeypatch.setenv("VENDOR_API_KEY", HEX)
+    Path("given_rule.py").write_text(f"vendor = '{HEX}'\n{RULE}")
+    with pytest.raises(LoginInBookError) as refusal:
+        api.backtest(BOOK | PLACES["strategy"])
+    assert HEX not in str(refusal.value)
+
+
+@pytest.mark.parametrize("place", ["strategy", "prompt"])
+def test_a_live_book_that_an_earlier_release_started_with_a_key_starts_again(place, monkeypatch, capsys):
+    file = Path("given.yaml")
+    file.write_text(json.dumps(BOOK | PLACES[place]))
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(logins, "keys_in_text", lambda *_: ())
+        running = inspect_book(file)
+    monkeypatch.setattr(book_files, "continued_book", lambda *_, **__: running)
+    assert book_files.load_live_book(file, None) == book_files.load_for_worker(file, None, runs_code=False) == running
+    check_book(running, running)
+    assert RANDOM not in capsys.readouterr().err

@@ -46,7 +46,7 @@ def run_matrix(
     if estimate:
         _estimate(plan, folds, cassette)
         return
-    if plan.matrix.budget_usd is None:
+    if not plan.is_budget_agreed:
         preview = preview_of(plan)
         if asking := [*filter(unbudgeted, preview.asking.values())]:
             confirm_estimates(asking, estimate_costs(plan, preview, folds, cassette), yes=yes)

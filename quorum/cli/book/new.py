@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from quorum.cli.book.trusting import trusting
+from quorum.cli.book.trusting import owning_book, trusting
 from quorum.cli.options import MODEL_FORMS, Overrides, ignore_options, refuse_options
 from quorum.cli.overwriting import users_word
 from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
@@ -167,6 +167,7 @@ def new(
         write_strategy(book, rule or "rsi_reversion")
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
+    ctx.with_resource(owning_book(book, Path(start, "book.yaml") if start and not ticker else like))
     if start and not ticker:
         from quorum.morning.successor import Choice
 

@@ -124,9 +124,17 @@ def check(
         heading = ""
 
 
+def _is_folder_or_settings(path: Path) -> bool:
+    return path.is_dir() or (path.suffix in (".yaml", ".yml", ".json") and path.is_file())
+
+
 @commands.command("trust")
-def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that you have read, or folders.")]) -> None:
-    """Allow Python files to run on this machine, where they can read your API keys.
+def trust(
+    paths: Annotated[list[Path], typer.Argument(help="Python or YAML files that you have read, or folders.")],
+) -> None:
+    """Allow Python files to run on this machine, where they can read your API keys, or agree to a book's budget.
+
+    The spending limits in a book, a sweep's file or a file of feeds count as your consent once you trust it.
 
     Trusting a file covers its exact current content, also where a run or a Kafka topic contains a copy. After an edit,
     trust it again. In a cluster, do so on the other machines before you apply the changed book.
@@ -138,9 +146,11 @@ def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that yo
     from quorum.user_code import trust as store
     from quorum.user_code.code import read_code
 
-    for each in [path.resolve() if path.is_dir() else read_code(path) for path in paths]:
-        if isinstance(each, Path):
+    for each in [path.resolve() if _is_folder_or_settings(path) else read_code(path) for path in paths]:
+        if not isinstance(each, Path):
+            store.trust(each)
+        elif each.is_dir():
             store.own_folder(each)
         else:
-            store.trust(each)
+            store.trust_budget(each)
         say(f"{each} is trusted in {store.trust_folder()}")

@@ -1,16 +1,18 @@
 """Loads the books that are about to trade."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 from quorum.books.deciding import require_stop, session_ends_named
 from quorum.books.definitions import missing_definitions
-from quorum.books.files import admit_book, read_settings, require_checked
+from quorum.books.files import admit_book, build_book, parse_settings, read_settings, require_checked
 from quorum.cli.printing import warn
 from quorum.cli.real_money import continued_book, stated_book
 from quorum.reports.measures.price_watch import kind_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import as_stored
+from quorum.schemas.book.logins import LoginInBookError
 from quorum.schemas.errors import BookError, IdleSettingError
 from quorum.schemas.zones import DAY_S
 from quorum.strategies.isolation import run_isolated
@@ -24,23 +26,34 @@ def load_live_book(path: Path, overrides: Sequence[str] | None, *, is_simulated:
     as does one that `is_simulated`. Its Python files are checked in a child process.
     """
     settings = read_settings(path, overrides)
-    try:
-        book = admit_book(settings, path)
-    except IdleSettingError as error:
-        # An earlier release has accepted it, and a book with positions must be able to start again.
-        running = continued_book(
-            str(settings.get("name")), is_simulated=is_simulated, has_accounts=bool(settings.get("accounts"))
-        )
-        if running is None:
-            raise
-        book = admit_book(as_stored(settings, running), path)
-        warn(f"{book.name} continues as it ran, but a new book would be refused. {error}")
+    book = _admitted(settings, path, admit_book, is_simulated=is_simulated)
     require_checked(book, path)
     run_isolated([book], None, check_code, book)
     book = stated_book(settings, book, path, is_simulated=is_simulated)
     _require_deciding_settings(book, path, is_simulated=is_simulated)
     warn(*missing_definitions(settings, path))
     return book
+
+
+def load_for_worker(path: Path, overrides: Sequence[str] | None, *, runs_code: bool = True) -> Book:
+    """Load a book that was named to a worker, which must start again if the book is running. Raises BookError."""
+    build = build_book if runs_code else parse_settings
+    return _admitted(read_settings(path, overrides), path, build, is_simulated=False)
+
+
+def _admitted(settings: dict[str, Any], path: Path, build: Callable[..., Book], *, is_simulated: bool) -> Book:
+    try:
+        return build(settings, path)
+    except (IdleSettingError, LoginInBookError) as error:
+        # An earlier release has accepted it, and a book with positions must be able to start again.
+        running = continued_book(
+            str(settings.get("name")), is_simulated=is_simulated, has_accounts=bool(settings.get("accounts"))
+        )
+        if running is None:
+            raise
+        book = build(as_stored(settings, running), path, running=running)
+        warn(f"{book.name} continues as it ran, but a new book would be refused. {error}")
+        return book
 
 
 def _require_deciding_settings(book: Book, path: Path, *, is_simulated: bool) -> None:

@@ -365,7 +365,7 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
     lost = {start.book.name for start in starts if start.is_recovered}
     changed = changes_of(event_log, registry, [start.book for start in starts], lost)
     for book, file, *_ in starts:
-        if kept := ", ".join(path for path, _, _ in differences(file, book) if path != "budget.agreed"):
+        if kept := ", ".join(path for path, _, _ in differences(file, book) if not path.startswith("budget.agreed")):
             say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
     return changed
 

@@ -94,7 +94,7 @@ def live(
     published, for your executor. A book without accounts gets simulated fills, and `quorum paper` simulates any book.
 
     The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited its
-    file, you see the changes and confirm them first. Paid models and feeds need your yes, or a budget that you wrote.
+    file, you see the changes and confirm them first. Paid models and feeds need your yes, or a trusted budget.
 
     By default, one process runs the book with its feeds and web UI, and keeps its log in
     ~/.local/state/quorum/paper/NAME, or in QUORUM_PAPER_DIR. With --kafka or QUORUM_KAFKA_BOOTSTRAP, the log is on

@@ -10,6 +10,7 @@ from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
 from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
+from quorum.user_code.trust import is_own_budget
 
 if TYPE_CHECKING:
     from quorum.api.served_books import ServedBooks
@@ -23,8 +24,12 @@ def add_feeds(
     priced_like: Mapping[str, AccountSettings] | None = None,
     *,
     yes: bool,
+    is_deployed: bool = False,
 ) -> None:
-    """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start."""
+    """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start.
+
+    A file that `is_deployed` configures a worker of a cluster, so its caps are the operator's without being trusted.
+    """
     from quorum.cli.live.spending import agreed_feeds
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
@@ -33,7 +38,8 @@ def add_feeds(
     given = load_feeds(file) if file else {}
     process.hide(secret for settings in given.values() for secret in secrets_of(settings))
     is_running = bool({book.name for book in books} & {book.name for book in process.registry.books})
-    given = agreed_feeds(given, yes=yes, is_required=not is_running)
+    is_own = is_deployed or (file is not None and is_own_budget(file))
+    given = agreed_feeds(given, yes=yes, is_required=not is_running, is_own=is_own)
     if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
         from quorum.testkit.venue.show import continued_market
 

@@ -77,4 +77,4 @@ def _simulated(book: Book) -> Book:
     name = book.name + PAPER_SUFFIX
     if is_taken_by_live_book(name):
         raise BookError(f"{name} is a book of `quorum live`; give the simulated one another name with --set name=NAME")
-    return parse_book(with_values(msgspec.to_builtins(book), {"name": name, "accounts": {}}))
+    return parse_book(with_values(msgspec.to_builtins(book), {"name": name, "accounts": {}}), book)

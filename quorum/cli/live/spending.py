@@ -1,6 +1,6 @@
 """Shows what a day of a live book or a feed costs, and gets the user's consent before the first paid call.
 
-A yes is stored in the book's settings, where the gateway finds it, also on another machine. A running book is never
+Consent is stored in the book's settings, where the gateway finds it, also on another machine. A running book is never
 refused for lack of it, because its positions need their stops. It goes on without the paid calls.
 """
 
@@ -11,7 +11,8 @@ from decimal import Decimal
 import typer
 from msgspec.structs import replace
 
-from quorum.cli.model_spending import ask_consent
+from quorum.books.consent import agreed_to
+from quorum.cli.model_spending import ask_consent, tell_of_untrusted_budget
 from quorum.cli.printing import tell, warn
 from quorum.connectors.documents.library import unbudgeted_searches
 from quorum.connectors.feeds.consent import has_agreed, remember_yes
@@ -19,13 +20,16 @@ from quorum.connectors.feeds.settings import X_USD_PER_POST, Kind, XFeed
 from quorum.connectors.models.running_costs import DayCost, day_cost, model_ids, most_per_day, paid_voters, unbudgeted
 from quorum.display.output import dollars
 from quorum.runtime.allowance import THREE_WAYS
-from quorum.schemas.book.book import Book
-from quorum.schemas.book.voters import DEFAULT_PER_DAY_USD, EVERY_MODEL
+from quorum.schemas.book.book import Book, spending_limits
+from quorum.schemas.book.voters import DEFAULT_PER_DAY_USD
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.streams.ops.changes import Start
 
 UNCHANGED = "the file is not applied, and the book continues as it was"
-FEED_WAYS = "confirm it in a terminal, add --yes, or give the feed a budget in its file, as in per_day_usd: 5"
+FEED_WAYS = (
+    "confirm it in a terminal, add --yes, or give the feed a budget in its file, as in per_day_usd: 5, and agree to it"
+    " with `quorum strategy trust FEEDS.yaml`"
+)
 
 
 def agreed_book(book: Book, file: Book, running: Book | None, *, yes: bool) -> Book:
@@ -33,20 +37,29 @@ def agreed_book(book: Book, file: Book, running: Book | None, *, yes: bool) -> B
 
     Raises QuorumError, or exits, if the settings are new or dearer and get no consent.
     """
-    written = {id for id in book.budget.agreed if id == EVERY_MODEL or id in file.budget.agreed}
-    needed = _needing_consent(book) - written
+    limits = _limits_within(book, file) | (_limits_within(book, running) if running else set())
+    book = agreed_to(book, limits)
+    needed = _needing_consent(book)
     price = _price_of_day(book)
     if not needed:
         if price:
             tell(f"{book.name} spends {price}")
-        return _with_agreed(book, written)
+        return book
 
     is_dearer = running is None or _is_dearer(book, running)
     if running and not is_dearer and needed <= {*running.budget.agreed}:
         tell(f"{book.name} spends {price}, as you have confirmed")
-    elif not _consents(f"{price} for {book.name}", THREE_WAYS, yes=yes, is_required=is_dearer):
-        return _with_agreed(book, written)
-    return _with_agreed(book, written | needed)
+        return agreed_to(book, limits, needed)
+    if not yes:
+        tell_of_untrusted_budget(book)
+    has_consent = _consents(f"{price} for {book.name}", THREE_WAYS, yes=yes, is_required=is_dearer)
+    return agreed_to(book, limits, needed) if has_consent else book
+
+
+def _limits_within(book: Book, agreed: Book) -> set[str]:
+    """Return the paths of a book's limits that the user has agreed to in other settings, at no lower amount."""
+    agreed_usd = {path: usd for path, usd in spending_limits(agreed).items() if path in agreed.budget.agreed_limits}
+    return {path for path, usd in spending_limits(book).items() if path in agreed_usd and usd <= agreed_usd[path]}
 
 
 def agreed_start(start: Start, *, yes: bool) -> Start:
@@ -68,13 +81,14 @@ def agreed_restart(start: Start, *, yes: bool) -> Start:
 
 def changes_more_than_consent(start: Start) -> bool:
     """Return whether a start changes a running book in anything but the record of consent."""
-    return start.running is not None and _with_agreed(start.running, set()) != _with_agreed(start.book, set())
+    return start.running is not None and agreed_to(start.running) != agreed_to(start.book)
 
 
-def agreed_feeds(feeds: Mapping[str, Kind], *, yes: bool, is_required: bool) -> dict[str, Kind]:
-    """Return the feeds, with the default cap for each that charges, has no cap, and gets the user's consent.
+def agreed_feeds(feeds: Mapping[str, Kind], *, yes: bool, is_required: bool, is_own: bool = False) -> dict[str, Kind]:
+    """Return the feeds. One that charges has a cap, its own or the default, only if the user consents to it.
 
-    Without consent it never connects. If consent `is_required`, this raises QuorumError or exits instead.
+    Without a cap it never connects. If consent `is_required`, this raises QuorumError or exits instead. The caps of a
+    file that `is_own` need no yes.
     """
     agreed = dict(feeds)
     for name, feed in feeds.items():
@@ -83,11 +97,12 @@ def agreed_feeds(feeds: Mapping[str, Kind], *, yes: bool, is_required: bool) -> 
         cap = DEFAULT_PER_DAY_USD if feed.per_day_usd is None else feed.per_day_usd
         posts = f"{int(cap / X_USD_PER_POST):,} posts at ${X_USD_PER_POST}"
         price = f"up to {dollars(cap)} a day ({posts}, which common words will likely reach)"
-        if feed.per_day_usd is not None or has_agreed(name, feed):
+        if (is_own and feed.per_day_usd is not None) or has_agreed(name, feed):
             tell(f"the feed {name} spends {price}")
         elif _consents(f"{price} for the feed {name}", FEED_WAYS, yes=yes, is_required=is_required):
             remember_yes(name, feed)
         else:
+            agreed[name] = replace(feed, per_day_usd=None)
             continue
         agreed[name] = replace(feed, per_day_usd=cap)
     return agreed
@@ -108,19 +123,21 @@ def _needing_consent(book: Book) -> set[str]:
     return model_ids(book, unbudgeted(book)) | unbudgeted_searches(book)
 
 
-def _with_agreed(book: Book, ids: set[str]) -> Book:
-    return replace(book, budget=replace(book.budget, agreed=tuple(sorted(ids))))
-
-
 def _is_dearer(book: Book, running: Book) -> bool:
     """Return whether settings pay for other models than the running ones, or may pay more."""
     if _needing_consent(book) - _needing_consent(running) or most_per_day(book) > most_per_day(running):
+        return True
+    if _searches_per_day(book) > _searches_per_day(running):
         return True
     new, old = (_known_cost(each, unbudgeted(each)) for each in (book, running))
     if new is None or old is None:
         sections = "models", "analysts", "consensus", "instruments"
         return any(getattr(book, name) != getattr(running, name) for name in sections)
     return new.likely_usd > old.likely_usd or new.busiest_usd > old.busiest_usd
+
+
+def _searches_per_day(book: Book) -> Decimal:
+    return book.documents.per_day_usd if book.documents and unbudgeted_searches(book) else Decimal(0)
 
 
 def _known_cost(book: Book, voters: list[str]) -> DayCost | None:
@@ -132,7 +149,7 @@ def _known_cost(book: Book, voters: list[str]) -> DayCost | None:
 def _price_of_day(book: Book) -> str:
     """Return the likely and the maximum cost of a day in words; empty if the book pays for nothing."""
     voters = paid_voters(book)
-    searches = book.documents.per_day_usd if book.documents and unbudgeted_searches(book) else Decimal(0)
+    searches = _searches_per_day(book)
     if not (voters or searches):
         return ""
     most = most_per_day(book) + searches

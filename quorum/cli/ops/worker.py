@@ -95,7 +95,7 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    from quorum.books.files import inspect_book, load_book
+    from quorum.cli.live.book_files import load_for_worker
     from quorum.streams.hosting.kafka import KafkaProcess, feed_process
 
     check_options(ctx)
@@ -104,10 +104,13 @@ def worker(
         tell(f"Amazon Comprehend costs at most {dollars(cap)} a day")
     if venue:
         account = AccountOptions(venue, url, confirm, cannot_withdraw)
-        execute(inspect_book(Path(subject), overrides), account, name, metrics_port, metrics_host)
+        execute(load_for_worker(Path(subject), overrides, runs_code=False), account, name, metrics_port, metrics_host)
     elif role == "feed" and _is_book(subject):
         _feed_book(
-            KafkaProcess(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds, yes=yes
+            KafkaProcess(name, role, metrics_port, metrics_host),
+            load_for_worker(Path(subject), overrides),
+            feeds,
+            yes=yes,
         )
     elif feeds:
         from quorum.cli.live.spending import agreed_feeds
@@ -115,7 +118,7 @@ def worker(
 
         defined = load_feeds(feeds)
         chosen = {subject: defined[one_of(sorted(defined), subject, "feed")]}
-        settings = agreed_feeds(chosen, yes=yes, is_required=True)[subject]
+        settings = agreed_feeds(chosen, yes=yes, is_required=True, is_own=True)[subject]
         feed_process(subject, settings, name, metrics_port, metrics_host).run()
     elif role == "alerts":
         KafkaProcess(name, role, metrics_port, metrics_host).run_alerts(Path(subject))
@@ -134,7 +137,7 @@ def _feed_book(process: KafkaProcess, book: Book, feeds: Path | None, *, yes: bo
     from quorum.cli.live.optional_parts import add_feeds
 
     process.connect()
-    add_feeds(process, [book], feeds, yes=yes)
+    add_feeds(process, [book], feeds, yes=yes, is_deployed=True)
     process.run()
 
 
@@ -180,9 +183,10 @@ def check_options(ctx: typer.Context) -> None:
 
 def _trust(path: Path, overrides: list[str], role: str) -> None:
     """Trust the Python files of the book that was given to a worker."""
-    from quorum.books.files import load_book, trust_books
+    from quorum.books.files import trust_books
+    from quorum.cli.live.book_files import load_for_worker
 
-    book = load_book(path, overrides)
+    book = load_for_worker(path, overrides)
     if role == "executor" and book.accounts:
         raise QuorumError(f"the paper executor ignores books with accounts; add --venue {min(book.accounts)}")
     trust_books([book])

@@ -117,7 +117,7 @@ class Contest:
         check_study_folder(folder, "arena")
         plan = self.field.plan
         with closing(ResultStore(folder)) as store:
-            asker = Asker(store, cassette, cap)
+            asker = Asker(store, cassette, cap, is_agreed=True)
             self.ask(asker)
             with closing(open_pool()) as pool:
                 with progress(len(plan.candidates()) * plan.matrix.samples) as advance:

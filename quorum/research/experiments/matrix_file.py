@@ -8,6 +8,7 @@ from typing import get_args
 
 import msgspec
 
+from quorum.books.consent import agreed_in, with_consent
 from quorum.books.files import archive_of, build_book, read_settings
 from quorum.books.overrides import overruled_by_sweep, parse_vary
 from quorum.connectors.store.protocol import place_of
@@ -22,6 +23,7 @@ from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.errors import BookError
 from quorum.schemas.mismatch import Mismatch
+from quorum.user_code.trust import is_own_budget
 
 
 def load_plan(
@@ -50,11 +52,14 @@ def load_plan(
         raise BookError(f"{error}; see docs/results.md").in_file(path) from None
     for note in overruled_by_sweep(overrides, [*varied, *others]):
         warn(note)
+    is_own = is_own_budget(path)
     books = {}
     built = []
     for name in matrix.books:
         file = path.parent / name
         data = in_sweep(read_settings(file, overrides, matrix.archive or None), [*varied, *others])
+        if not is_own:  # a stranger's matrix could name the user's book, and raise its limits
+            data = with_consent(data, set(agreed_in(data)) - {*varied, *others})
         book = build_book(data, file)
         archive = place_of(matrix.archive) if matrix.archive else archive_of(book, file.absolute(), None)
         if isinstance(archive, Path):  # workers may run in another folder
@@ -65,7 +70,13 @@ def load_plan(
         if len({getattr(book, setting) for book in built}) > 1:
             raise BookError(f"{path}: its books differ in {setting}, so they are measured differently; use one value")
     return ExperimentPlan(
-        path.stem, matrix, books, settings, joined(periods, list(books.values())), built[0].periods_per_year
+        path.stem,
+        matrix,
+        books,
+        settings,
+        joined(periods, list(books.values())),
+        built[0].periods_per_year,
+        is_budget_agreed=is_own and matrix.budget_usd is not None,
     )
 
 

@@ -87,7 +87,7 @@ class Matrix(Section, frozen=True, kw_only=True):
     cassette: str = ""
     """The default is `cassette` in the experiment's folder."""
     budget_usd: Amount | None = None
-    """Cap on all model calls of the experiment and its resumes. Writing it is your consent to spend that much."""
+    """Cap on all model calls of the experiment and its resumes. In a file that you trust, it is your consent."""
     timeout_s: Count | None = 3600
     """Longest time that one backtest may take; null for no limit."""
 

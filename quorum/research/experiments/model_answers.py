@@ -8,12 +8,14 @@ import os
 import threading
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from uuid import uuid4
 
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
+from quorum.books.consent import agreed_to
 from quorum.connectors.budget import CappedBudget
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
 from quorum.replay.cassette.find_questions import MOSTLY, ArchiveSpan, record_span, unanswered, unusable
@@ -41,21 +43,35 @@ def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: Reco
     return list({each.id: each for each in requests if recorded.find(each, parameters[each.model]) is None}.values())
 
 
-def capped(book: Book, budget_usd: Decimal | None) -> Book:
-    """Return a book that spends at most `budget_usd` in a run, if that is given and below its own cap."""
-    caps = (usd for usd in (book.budget.per_run_usd, budget_usd) if usd is not None)
-    return replace(book, budget=replace(book.budget, per_run_usd=min(caps, default=None)))
+def capped(book: Book, budget_usd: Decimal | None, *, is_agreed: bool = True) -> Book:
+    """Return a book that spends at most `budget_usd` in a run, if that is given and below its own cap.
+
+    Unless the amount `is_agreed` by the user, it only limits the spending, and is no consent to it.
+    """
+    if budget_usd is None:
+        return book
+    cap = min(usd for usd in (book.budget.per_run_usd, budget_usd) if usd is not None)
+    book = replace(book, budget=replace(book.budget, per_run_usd=cap))
+    if not is_agreed:
+        return book
+    return agreed_to(book, [*book.budget.agreed_limits, "budget.per_run_usd"], book.budget.agreed)
 
 
 class Asker:
     """Asks the models before an experiment's backtests, within one budget, and saves their answers in the cassette."""
 
     def __init__(
-        self, store: ResultStore, cassette: Path, budget_usd: Decimal | None, verdicts: Place | None = None
+        self,
+        store: ResultStore,
+        cassette: Path,
+        budget_usd: Decimal | None,
+        verdicts: Place | None = None,
+        *,
+        is_agreed: bool = False,
     ) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent.
 
-        What `verdicts` has recorded is not asked again.
+        What `verdicts` has recorded is not asked again. `is_agreed` says whether `budget_usd` is the user's consent.
         """
         self.verdicts = verdicts
         self._recorded = RecordedVerdicts.load(verdicts) if verdicts else RecordedVerdicts()
@@ -68,7 +84,7 @@ class Asker:
                 " start a new experiment with --out"
             )
         self._run = store.first("recording", uuid4().hex)
-        self._cap = budget_usd
+        self._capped = partial(capped, budget_usd=budget_usd, is_agreed=is_agreed)
         self._asked: dict[tuple[object, ...], str] = {}
 
     def ask(self, book: Book, span: ArchiveSpan) -> str:
@@ -93,7 +109,7 @@ class Asker:
 
         Return why answers are missing, or "" if none is. Raises KeyboardInterrupt if interrupted.
         """
-        book = capped(book, self._cap)
+        book = self._capped(book)
         stopping = threading.Event()
         try:
             with asking_progress(stopping.set) as show, Recording(book, self.cassette, self._run) as recording:
@@ -116,7 +132,7 @@ class Asker:
         return budget.spent()
 
     def _record(self, book: Book, span: ArchiveSpan) -> str:
-        book = capped(book, self._cap)
+        book = self._capped(book)
         stopping = threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(

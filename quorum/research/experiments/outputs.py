@@ -127,7 +127,7 @@ def run_into(
     """
     check_study_folder(folder, "experiment")
     with closing(ResultStore(folder)) as store, progress(count_rows(plan, folds)) as advance:
-        asker = Asker(store, cassette, plan.matrix.budget_usd)
+        asker = Asker(store, cassette, plan.matrix.budget_usd, is_agreed=plan.is_budget_agreed)
         runner = Runner(plan, store, pool, asker, advance)
         return conduct(folder, runner, folds, asker.spent).summary, runner.replayed
 

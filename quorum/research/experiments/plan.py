@@ -88,6 +88,8 @@ class ExperimentPlan:
     periods_per_year: int
     refused: Mapping[tuple[str, Scalar], Caveat] = field(default_factory=dict)
     """Why a parameter's value is refused before any backtest, such as one of several tables of weights."""
+    is_budget_agreed: bool = False
+    """Whether the matrix has a `budget_usd`, and the user trusts its file."""
     _built: dict[Configuration, Book] = field(default_factory=dict, init=False)
     _first_of_kind: dict[object, Book] = field(default_factory=dict, init=False)
     _files: dict[tuple[str, ...], object] = field(default_factory=dict, init=False)

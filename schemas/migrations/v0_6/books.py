@@ -21,14 +21,49 @@ def is_printed(written: dict[str, Any]) -> bool:
 
 def origins_of(settings: dict[str, Any]) -> dict[str, Any]:
     """Return the section `origins` for a book with all its defaults. Any other value counts as its user's."""
-    agreed = _section(settings, "budget").get("agreed")
-    has_written_budget = isinstance(agreed, list | tuple) and "*" in agreed
+    has_written_budget = "budget.per_day_usd" in _listed(
+        _section(with_agreed_limits(settings), "budget"), "agreed_limits"
+    )
     assumed = _inherited_costs(_section(settings, "venue"))
     if (cash := _number(settings.get("cash"))) in _CHOSEN_CASH and _may_be_scaled(settings):
         assumed.append(entry("cash", cash))
     if not _section(settings, "analysts").get("models"):
         assumed.append(entry("strategy.mode", "advisory"))
     return {"stated": ["budget.per_day_usd"] if has_written_budget else [], "assumed": assumed}
+
+
+def lacks_agreed_limits(stored: bytes) -> bool:
+    """Return whether the JSON of a book was stored before it listed the limits that are its user's consent."""
+    return b'"agreed_limits"' not in stored
+
+
+def with_agreed_limits(stored: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored book's settings with the limits under which it paid without asking.
+
+    Those were all that differed from their defaults. A written daily limit of $10 was recorded as `*` in `agreed`.
+    """
+    budget = _section(stored, "budget")
+    if not budget or "agreed_limits" in budget:
+        return stored
+
+    sections = {"budget": budget, "documents": _section(stored, "documents")}
+    for name in _section(budget, "models"):
+        sections[f"budget.models.{name}"] = _section(budget["models"], name)
+    limits = {
+        f"{path}.per_{span}_usd": _number(section.get(f"per_{span}_usd"))
+        for path, section in sections.items()
+        for span in ("hour", "day", "run")
+    }
+
+    agreed = _listed(budget, "agreed")
+    defaults = {"budget.per_day_usd": None if "*" in agreed else 10, "documents.per_day_usd": Decimal("0.1")}
+    written = sorted(path for path, usd in limits.items() if usd not in (None, defaults.get(path)))
+    return stored | {"budget": budget | {"agreed": [id for id in agreed if id != "*"], "agreed_limits": written}}
+
+
+def _listed(section: dict[str, Any], name: str) -> list[Any]:
+    listed = section.get(name)
+    return list(listed) if isinstance(listed, list | tuple) else []
 
 
 def _may_be_scaled(settings: dict[str, Any]) -> bool:

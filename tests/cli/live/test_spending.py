@@ -9,6 +9,7 @@ import msgspec
 import pytest
 import yaml
 
+from quorum.books.consent import agreed_to, limits_in, with_consent
 from quorum.books.files import parse_settings
 from quorum.cli.live.spending import agreed_book, agreed_feeds, agreed_restart, changes_more_than_consent
 from quorum.connectors.budget import OverBudgetError
@@ -28,6 +29,7 @@ from quorum.streams.workers.feeds.book_feeds import alerts_of
 from quorum.streams.workers.feeds.feed_runner import FeedAlert
 from quorum.streams.workers.gateway.budgets import BudgetAccount
 from quorum.streams.workers.sequencer.registry import loaded_registry
+from quorum.user_code.trust import trust_budget
 from tests.support.cli.commands import quorum
 from tests.support.connectors.bound import bind
 from tests.support.connectors.feeds.recorded_texts import START_NS, RecordedText
@@ -51,7 +53,7 @@ STREAM = "GET /2/tweets/search/stream"
 
 
 def book(**changes):
-    return parse_settings(SETTINGS | changes, Path("b.yaml"))
+    return parse_settings(with_consent(SETTINGS | changes, limits_in(changes)), Path("b.yaml"))
 
 
 def confirmed():
@@ -78,7 +80,7 @@ def test_a_gateway_pays_only_for_what_the_stored_book_has_consent_to():
 
 def test_a_book_of_an_earlier_release_continues_without_paid_calls_until_a_yes():
     stored = msgspec.to_builtins(book())
-    del stored["budget"]["agreed"]
+    del stored["budget"]["agreed"], stored["budget"]["agreed_limits"]
     old = book_of(msgspec.json.encode(stored).decode())
     start = Start(old, book(), old, is_new_or_edited=False)
     assert agreed_restart(start, yes=False) == start
@@ -90,6 +92,24 @@ def test_a_book_of_an_earlier_release_continues_without_paid_calls_until_a_yes()
     agreed = agreed_restart(start, yes=True)
     (request,) = agreed.requests("me")
     assert (gateway_pays(request.settings), changes_more_than_consent(agreed)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("budget", "agreed"),
+    [({"per_day_usd": 10}, ["*"]), ({"per_day_usd": 5}, []), ({"models": {"one": {"per_hour_usd": 1}}}, [])],
+)
+def test_the_budget_of_a_running_book_of_an_earlier_release_holds_without_trust_until_it_is_raised(budget, agreed):
+    stored = msgspec.to_builtins(book(budget=budget))
+    stored["budget"]["agreed"] = agreed
+    del stored["budget"]["agreed_limits"], stored["origins"]
+    old = book_of(msgspec.json.encode(stored).decode())
+    assert old == book(budget=budget)
+
+    untrusted = agreed_to(old)
+    assert agreed_book(untrusted, untrusted, old, yes=False) == old
+    raised = agreed_to(book(budget={"per_day_usd": 50}))
+    with pytest.raises(QuorumError, match="needs your consent"):
+        agreed_book(raised, raised, old, yes=False)
 
 
 @pytest.mark.parametrize(
@@ -196,6 +216,7 @@ def test_a_paper_book_gets_the_alert_of_its_feed_and_a_restart_keeps_the_count(x
             bind("X_BEARER_TOKEN", x_server.url)
             feed = {"kind": "x", "keys": {"BTC": ["bitcoin"]}, "url": x_server.url, "per_day_usd": 0.005}
             feeds.write_text(yaml.safe_dump({"feeds": {"posts": feed}}))
+            trust_budget(feeds)
             with paper(file, "--feeds", feeds):
                 await x_server.stream(post(1))
                 await until(alerts)

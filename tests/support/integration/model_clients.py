@@ -8,7 +8,7 @@ from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import parameters_sha256
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.book.book import Book, Instrument, ModelSettings
-from quorum.schemas.book.voters import EVERY_MODEL, BudgetSettings
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
@@ -27,7 +27,9 @@ def paid_book(name: str = "b", **caps: str) -> Book:
         instruments=(Instrument(id="A@x"),),
         analysts=AnalystSettings(models=("a", "c")),
         models=models,
-        budget=BudgetSettings(agreed=(EVERY_MODEL,), **{cap: Decimal(usd) for cap, usd in caps.items()}),  # type: ignore[arg-type]
+        budget=BudgetSettings(
+            agreed_limits=("budget.per_day_usd",), **{cap: Decimal(usd) for cap, usd in caps.items()}
+        ),  # type: ignore[arg-type]
     )
 
 

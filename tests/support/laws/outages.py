@@ -78,7 +78,7 @@ def _book(rng, kind, max_gap_s):
             "models": {"hosted": hosted},
             "consensus": {"agree": 1},
             "analysts": {"models": ["hosted"], "every_min": 1, "deadline_s": 8},
-            "budget": {"per_day_usd": "10", "agreed": ["*"]},
+            "budget": {"per_day_usd": "10", "agreed_limits": ["budget.per_day_usd"]},
         }
     if kind == "real":
         limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss"), 10**6)

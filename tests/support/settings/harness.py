@@ -82,7 +82,7 @@ def every_setting() -> list[str]:
         prefix = place.replace("[]", ".*").replace(".NAME", ".*")
         names = [name for name, setting in settings_in(section).items() if not settings_in(setting)]
         paths += [f"{prefix}.{name}".removeprefix(".") for name in names]
-    return [path for path in paths if not path.startswith("origins.")]  # a record, and no setting
+    return [path for path in paths if not path.startswith(("origins.", "budget.agreed"))]  # records, and no settings
 
 
 def book_with(*changes: Settings) -> Book:

@@ -15,7 +15,6 @@ from quorum.connectors.models.provider import parameters_in
 from quorum.replay.cassette.find_questions import estimate_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.measures.caveats.voters import of_cutoffs
-from quorum.runtime.allowance import COMMAND
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.events.verdicts import ModelCallStarted
 from quorum.streams.workers.gateway.rate_limits import model_limits_of
@@ -93,21 +92,15 @@ def estimated(book):
     return estimate_of(book, "m", [question()], RecordedVerdicts())
 
 
-def calls_allowed(book, agreed=("m",)):
+def calls_allowed(book):
     """Return how many calls of ten cents the budget allows within an hour."""
-    budget = CappedBudget(book.budget, agreed=agreed)
+    budget = CappedBudget(book.budget, agreed=["m"])
     for count in range(50):
         try:
             budget.settle(budget.reserve("m", Decimal("0.1"), AT), Decimal("0.1"))
         except OverBudgetError:
             return count
     return 50
-
-
-def calls_unasked(book):
-    """Return how many calls the budget allows if nobody confirms their cost."""
-    COMMAND.reset()
-    return calls_allowed(book, ())
 
 
 def warned_of_memory(book):
@@ -154,7 +147,6 @@ CASES = {
     "models.*.uses": Case(["used"], of_kind("agent"), ASKS | USES, calls_priced, "m"),
     "models.*.tools": of_hosted(["candles"]),
     "models.*.max_steps": of_hosted(2, observe=calls_priced, tools=["candles"]),
-    "budget.agreed": Case(["*"], scene=PAYS, observe=calls_unasked),
     **{f"budget.{cap}": Case(usd, scene=PAYS, observe=calls_allowed) for cap, usd in CAPS.items()},
     **{f"budget.models.*.{cap}": Case(usd, scene=PAYS, observe=calls_allowed, entry="m") for cap, usd in CAPS.items()},
 }

@@ -152,7 +152,7 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
         settings |= {
             "models": {"hosted": hosted, "trend": {"kind": "trend"}},
             "analysts": {"models": ["hosted", "trend"], "every_min": 1, "news_cooldown_s": 5, "deadline_s": 15},
-            "budget": {"per_day_usd": rng.choice(["0.04", "0.08", "10"]), "agreed": ["*"]},
+            "budget": {"per_day_usd": rng.choice(["0.04", "0.08", "10"]), "agreed_limits": ["budget.per_day_usd"]},
         }
     if kind == "real":
         limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss"), 10**6)

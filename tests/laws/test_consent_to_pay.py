@@ -249,6 +249,7 @@ def test_a_result_includes_the_calls_of_a_killed_run(model):
     # The second result reads the same cassette, and buys nothing.
     for out in "resumed", "repeated":
         result = quorum("replay", "b.yaml", "--cassette", "new", "--out", out, "--no-report", "--yes")
-        stated_usd = Decimal(re.search(r"Model cost\D*([\d.]+)", result.out)[1])
+        assert result.code == 0, result
+        stated_usd = Decimal(re.search(r"model cost\D*([\d.]+)", result.out)[1])
         assert stated_usd >= round(PRICE * model.bill, 2)
         assert Decimal(package.Run(out).summary.run["coverage"]["one"]["lost_usd"]) > 0

@@ -159,7 +159,7 @@ def new(
     from quorum.files.strict_yaml import parse_yaml
 
     ctx.with_resource(users_word(force=force))
-    ctx.with_resource(trusting([book], [rule, *(model or [])]))
+    _grant_trust(ctx, book, [rule, *(model or [])], Path(start, "book.yaml") if start and not ticker else like)
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
 
@@ -167,7 +167,6 @@ def new(
         write_strategy(book, rule or "rsi_reversion")
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
-    ctx.with_resource(owning_book(book, Path(start, "book.yaml") if start and not ticker else like))
     if start and not ticker:
         from quorum.morning.successor import Choice
 
@@ -207,6 +206,12 @@ def new(
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
+
+
+def _grant_trust(ctx: typer.Context, file: Path, named: list[str], copied_from: Path | None) -> None:
+    ctx.with_resource(trusting([file], named))
+    if file.suffix != ".py":
+        ctx.with_resource(owning_book(file, copied_from))
 
 
 def _write_successor(ctx: typer.Context, book: Path, name: str, choice: Choice) -> None:

@@ -292,7 +292,7 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
         yield cost("Funding", futures.funding_paid, f"{futures.funding_payments:,} payments")
     for reason, amount in (summary.overnight or {}).items():
         yield cost(reason.capitalize(), amount, "received" * (amount < 0))
-    lost_usd = float(sum(each.lost_usd or 0 for each in _coverage(summary)))
+    lost_usd = _lost_usd(summary)
     bill_usd += lost_usd
     if bill_usd or verdicts:
         lost = f"up to {number(lost_usd)} of it for calls that were cut off or left no answer" * (lost_usd > 0)
@@ -302,6 +302,11 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
 
 def _coverage(summary: Summary | Unlogged) -> list[AnswerCoverage]:
     return list(msgspec.convert(summary.run.get("coverage") or {}, dict[str, AnswerCoverage]).values())
+
+
+def _lost_usd(summary: Summary | Unlogged) -> float:
+    """Return the most that the calls cost which left no answer, such as those of a killed run."""
+    return float(sum(model.lost_usd or 0 for model in _coverage(summary)))
 
 
 def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
@@ -352,6 +357,8 @@ def _facts(summary: Summary | Unlogged) -> Iterator[str]:
     now, earlier = _model_bills(summary)
     if now or earlier:
         yield f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs."
+    if lost_usd := _lost_usd(summary):
+        yield f"Up to ${lost_usd:,.4f} of the model cost is for calls that were cut off or left no answer."
 
 
 def _counted(counts: Mapping[str, int]) -> str:

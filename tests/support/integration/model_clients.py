@@ -22,14 +22,13 @@ Log = Callable[[ModelCallStarted | ModelCallEnded], None]
 def paid_book(name: str = "b", **caps: str) -> Book:
     """Return a book that asks two outside models, `a` and `c`, at one endpoint."""
     models = {model: ModelSettings(kind="openai", model_id=model, endpoint="http://models.test:1") for model in "ac"}
+    limits = {cap: Decimal(usd) for cap, usd in caps.items()}
     return Book(
         name=name,
         instruments=(Instrument(id="A@x"),),
         analysts=AnalystSettings(models=("a", "c")),
         models=models,
-        budget=BudgetSettings(
-            agreed_limits=("budget.per_day_usd",), **{cap: Decimal(usd) for cap, usd in caps.items()}
-        ),  # type: ignore[arg-type]
+        budget=BudgetSettings(agreed_limits=("budget.per_day_usd",), **limits),  # type: ignore[arg-type]
     )
 
 

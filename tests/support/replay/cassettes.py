@@ -7,13 +7,14 @@ from pathlib import Path
 
 import numpy as np
 
+from quorum.books.consent import agreed_to
 from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.gateway import Asked
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Reached
 from quorum.reports.pages.results import Summary
-from quorum.schemas.book.book import Book, Instrument, ModelSettings
+from quorum.schemas.book.book import Book, Instrument, ModelSettings, spending_limits
 from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.strategy import StrategySettings
@@ -58,7 +59,8 @@ def book(stub: StubModel | None, *, budget: BudgetSettings | None = None, **chan
         "risk": RiskSettings(order_pct=10.0, max_position_pct=25.0, max_exposure_pct=100.0),
         "budget": budget or BudgetSettings(),
     }
-    return Book(**{**settings, **changes})  # type: ignore[arg-type]
+    built = Book(**{**settings, **changes})  # type: ignore[arg-type]
+    return agreed_to(built, spending_limits(built)) if budget else built
 
 
 def replay(rules: Book, root: Path, out: str, *, cassette: str | None = "cassette", **changes: object) -> Summary:

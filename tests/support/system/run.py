@@ -88,7 +88,9 @@ class Simulation:
         failure = ""
         snapshots = patch("quorum.streams.workers.desk.partition.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
         states = patch("quorum.streams.workers.strategy.worker.SAVE_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
-        with simulated(self.broker, stand_ins), snapshots, states, _logged(self.kernel), _uncollected():
+        # Each worker stands for a machine of its own, so only the log tells it what others have spent.
+        bills = patch("quorum.connectors.budget.DailyBill", lambda _: None)
+        with simulated(self.broker, stand_ins), snapshots, states, bills, _logged(self.kernel), _uncollected():
             try:
                 self.kernel.run(self._main)
             except ViolationError as error:

@@ -59,7 +59,7 @@ def test_a_live_second_round(tmp_path: Path, has_budget: bool) -> None:
             rig.settle()
             serve(rig, book, 2)
             spent = sum(each.cost_usd for each in rig.entries(VerdictGiven))
-            serve(rig, book if has_budget else replace(book, budget=BudgetSettings(per_day_usd=spent or None)), 1)
+            serve(rig, book if has_budget else replace(book, budget=replace(book.budget, per_day_usd=spent or None)), 1)
             results = [x.action for x in rig.events(ConsensusReached)], [x.reason for x in rig.events(ConsensusFailed)]
             assert (stub.calls, *results) == ((3, ["SELL"], []) if has_budget else (2, [], ["no_quorum"]))
             rig.audit(tmp_path / "run")

@@ -13,6 +13,7 @@ import msgspec
 
 from quorum.archive.layout import SCHEMAS
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.books.consent import agreed_to, limits_in
 from quorum.connectors.budget import CappedBudget
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.agent.server import serving
@@ -51,7 +52,7 @@ def book_of(model: Scripted | None = None, source: str = SOURCE, agent: Any = No
         "consensus": {"agree": 1},
         "on_unrecorded": "hold",
     }
-    return parse_book(msgspec.to_builtins(settings | other))
+    return agreed_to(parse_book(msgspec.to_builtins(settings | other)), limits_in(other))
 
 
 def market(root: Path, *, has_future: bool) -> Known:

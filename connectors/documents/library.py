@@ -100,9 +100,10 @@ class Library:
 
     def _embedded(self, text: str) -> bytes:
         """Embed a text. Raises NoConsentError or ArchiveError if that may not be paid for."""
+        embed = embeddings.embedder(self.model)  # first, because a model that cannot be loaded costs nothing
         if usd := embeddings.worst_cost(self.model, text):
             self._pay(usd)
-        vector = embeddings.embedder(self.model)(text)
+        vector = embed(text)
         return bytes(np.rint(UNIT * vector / np.linalg.norm(vector)).astype("<i2").tobytes())
 
     def _pay(self, usd: Decimal) -> None:

@@ -145,7 +145,7 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
         lines = ["QUORUM_BOOK=my book.yaml", "QUORUM_FEEDS=my news.yaml", "COMPOSE_PROFILES=bars"]
         lines += [f"QUORUM_KEYS={bindings}", *(f"{name}=my-{name}" for name in servers)]
         with closing(Stack(kafka, tmp_path, tmp_path, s3_lake, "\n".join(lines))) as stack:
-            assert stack.run_in("book", "strategy", "trust", str(tmp_path / "my book.yaml")).wait(PATIENCE_S) == 0
+            assert stack.run_in("book", "strategy", "trust", "/books/my book.yaml").wait(PATIENCE_S) == 0
             stack.up()
             stack.wait_for("the book trades", lambda: has_traded(kafka, "live"))
             stack.wait_for("a model reads the news", lambda: title in str(gpt.requests))

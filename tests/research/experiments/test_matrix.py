@@ -17,6 +17,7 @@ from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.summary import SUMMARY
 from quorum.runs.cassette import read_entries
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.user_code.trust import own_folder
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.replay.archives import BTC, DAY
@@ -220,6 +221,7 @@ def test_buy_and_hold_does_not_depend_on_how_the_days_are_cut_into_windows(lab: 
 
 @pytest.mark.slow
 def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
+    own_folder(lab.root)
     with stub_model() as stub:
         asked = {"models": ["one"], "every_min": 60}
         lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})

@@ -86,20 +86,22 @@ def test_terminal_page_and_report_have_the_same_figures_and_sentences(tab: Page,
     first = next(n for n, each in enumerate(lines) if each.startswith("total return"))
     last = lines.index("", first)
     printed = {label: values for label, *values in (re.split(r"  +", each) for each in lines[first:last])}
-    sentences = lines[last + 1 : -2]  # the speed and the path of the report follow
+    luck, *warnings, _ = lines[last + 1 : -2]  # what was assumed, the speed and the path of the report follow
+    notes = quorum("explain", made.folder / "turtle", "--notes").out.replace("`", "").splitlines()
     summary = json.loads((made.folder / "turtle/summary.json").read_bytes())
     pessimistic = f"{summary['pessimistic_return_pct']:,.2f}"
     assert list(printed) == list(ROWS)
     assert printed["with pessimistic fills"] == [pessimistic] != printed["total return %"][:1]
-    assert {each.replace("`", "") for each in (*summary["caveats"], *summary["assumptions"])} < set(sentences)
+    assert {each.replace("`", "") for each in (*summary["caveats"], *summary["assumptions"])} < set(notes)
     for where in both(tab, made, "turtle"):
         shown = tab.evaluate(FIGURES)
         for label, values in printed.items():
             cells = [each.split()[0].replace(MINUS, "-") for each in shown[ROWS[label]]]
             assert all(a == b for a, b in zip(cells, values, strict=False)), (where, label, cells)
         expect(tile(tab, "Pessimistic fills")).to_contain_text(pessimistic.lstrip("-"))
-        said = tab.locator("[aria-label='Luck or skill'] > p, [aria-label='Before you quote this'] li")
-        assert said.all_text_contents() == sentences, where
+        said = tab.locator("[aria-label='Luck or skill'] > p, [aria-label='Before you quote this'] :is(li, .assumed)")
+        assert sorted(said.all_text_contents()) == sorted([luck, *notes]), where
+        assert card(tab, "Before you quote this").locator(".caveats li").all_text_contents() == warnings, where
         expect(tab.locator(".remarks")).to_be_hidden()
         assert_accessible(tab)
 

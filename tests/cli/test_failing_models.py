@@ -95,7 +95,8 @@ def test_the_result_says_that_the_fallback_traded_alone(log: str, tmp_path: Path
     failed, fallback = about_voters(summary["caveats"])
     assert f"'m' failed {QUESTIONS} of {QUESTIONS} questions" in failed
     assert "'trend' decided" in fallback
-    assert all(sentence in result.out for sentence in (failed, fallback, summary["decided_by"]))
+    assert all(sentence in result.out for sentence in (failed, fallback))
+    assert summary["decided_by"] in quorum("explain", tmp_path / "replay", "--notes").out
     if log == "full":
         signals = summary["questions"]["consensus"]["BUY"]
         assert summary["questions"]["backed"] == {"trend": signals}

@@ -96,8 +96,10 @@ def test_a_new_book_trades_on_an_archive_without_texts(
 def test_on_prices_alone_a_new_book_trades_and_says_who_decides(has_archive: bool, tmp_path: Path) -> None:
     folder = archive(tmp_path / "a", bars=moving(2000))
     assert quorum("new", tmp_path / "b.yaml", "--archive", folder if has_archive else "", "--instrument", BTC).code == 0
-    result = quorum("replay", tmp_path / "b.yaml", "--archive", folder, "--out", tmp_path / "run", "--no-report")
-    assert "the only voter, trend" in result.out
+    assert (
+        quorum("replay", tmp_path / "b.yaml", "--archive", folder, "--out", tmp_path / "run", "--no-report").code == 0
+    )
+    assert "the only voter, trend" in quorum("explain", tmp_path / "run", "--notes").out
     assert (tmp_path / "run" / "trades.csv").read_text().count("\n") > 2
 
 

@@ -99,9 +99,10 @@ def test_terminal_page_and_report_have_the_same_figures_and_sentences(tab: Page,
             cells = [each.split()[0].replace(MINUS, "-") for each in shown[ROWS[label]]]
             assert all(a == b for a, b in zip(cells, values, strict=False)), (where, label, cells)
         expect(tile(tab, "Pessimistic fills")).to_contain_text(pessimistic.lstrip("-"))
-        said = tab.locator("[aria-label='Luck or skill'] > p, [aria-label='Before you quote this'] :is(li, .assumed)")
-        assert sorted(said.all_text_contents()) == sorted([luck, *notes]), where
-        assert card(tab, "Before you quote this").locator(".caveats li").all_text_contents() == warnings, where
+        expect(card(tab, "Luck or skill")).to_contain_text(luck)
+        remarks = card(tab, "Before you quote this")
+        assert sorted(remarks.locator("li, .assumed").all_text_contents()) == sorted(notes), where
+        assert remarks.locator(".caveats li").all_text_contents() == warnings, where
         expect(tab.locator(".remarks")).to_be_hidden()
         assert_accessible(tab)
 

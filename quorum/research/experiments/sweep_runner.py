@@ -44,6 +44,7 @@ from quorum.runs.study import STUDY_FILES, UNFINISHED, Study, StudyRow, check_st
 from quorum.runs.swept_books import SWEPT, SweptBooks
 from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.origins import Origins
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, BookError
@@ -239,9 +240,9 @@ class Sweeper:
             return ""
         with suppress(ArchiveError):  # a sweep that cannot be read is a different one
             earlier = SweptBooks.read(folder)
-            books = set(map(encode, self.books))
+            books = set(map(_values_of, self.books))
             ranks = range(1, len(earlier.rows) + 1)
-            if earlier.inputs == self._sources.replayed() and all(encode(earlier.book(n)) in books for n in ranks):
+            if earlier.inputs == self._sources.replayed() and all(_values_of(earlier.book(n)) in books for n in ranks):
                 return ""
         return "contains a sweep with other settings or data"
 
@@ -308,3 +309,8 @@ def _study_row(outcome: SweepOutcome) -> StudyRow:
         note = "stopped early" if outcome.fills else "never traded"
     more = {"pessimistic_return_pct": outcome.pessimistic_return_pct, "trades": outcome.trades}
     return StudyRow({**setting}, outcome.metrics | more, note, is_proved=outcome.is_proved)
+
+
+def _values_of(book: Book) -> bytes:
+    """Return a book's settings in a form that can be hashed. Who has chosen them changes no result."""
+    return encode(replace(book, origins=Origins()))

@@ -15,9 +15,9 @@ from quorum.books.starter import SCHEMA_FILE
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.runs.replay_inputs import Replayed, local_places
 from quorum.runs.rundir import open_run
-from quorum.schemas.book.bar_defaults import of_bar_length
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.code import Code, with_code_as
+from quorum.schemas.book.following_bars import of_bar_length
 from quorum.schemas.book.idle import without_idle
 from quorum.schemas.book.logins import with_hidden_logins
 from quorum.schemas.book.origins import ORIGINS, entries_of, fields_of, with_origins

@@ -1,12 +1,8 @@
 """The defaults that follow the length of a book's bars."""
 
 import math
-from typing import TYPE_CHECKING
 
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
-
-if TYPE_CHECKING:
-    from quorum.schemas.book.book import Book
 
 HOUR_MIN = 60
 DAY_MIN = 1440
@@ -45,21 +41,3 @@ def defaults_for(bar_s: int) -> dict[str, object]:
         "breakers.cooldown_min": window_min,
         "venue.latency_ms": 0 if is_long else 100,
     }
-
-
-def of_bar_length(book: Book) -> dict[str, tuple[object, object]]:
-    """Return the value and the default of each of a book's settings that depend on the bar length, by dotted path."""
-    found: dict[str, tuple[object, object]] = {}
-    for path, default in defaults_for(book.features.bar_s).items():
-        section, _, name = path.rpartition(".")
-        owners: dict[str, object] = {path: getattr(book, section, book)}
-        if section == "models.*":
-            owners = {f"models.{model}.{name}": each for model, each in book.models.items()}
-        found |= {place: (getattr(owner, name), default) for place, owner in owners.items()}
-    return found
-
-
-def following_bars(book: Book) -> list[str]:
-    """Return the paths of the settings that follow when a book's bar length changes, because nobody has stated them."""
-    defaults = of_bar_length(book).items()
-    return [path for path, (value, default) in defaults if value == default and not book.is_stated(path)]

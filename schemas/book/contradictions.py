@@ -329,10 +329,10 @@ def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[s
 def unknown_voters(book: Book) -> Iterator[tuple[str, str]]:
     """Yield each setting that asks a model which the book does not define, and what is wrong."""
     known = ", ".join(sorted(book.models)) or "none"
-    named = [("analysts.models", name) for name in book.analysts.models]
-    named += [("analysts.screen", book.analysts.screen)] if book.analysts.screen else []
-    named += [(f"rollout.candidates[{i}].model", each.model) for i, each in enumerate(book.rollout.candidates)]
-    for field, name in named:
+    askers = [("analysts.models", name) for name in book.analysts.models]
+    askers += [("analysts.screen", book.analysts.screen)] if book.analysts.screen else []
+    askers += [(f"rollout.candidates[{i}].model", each.model) for i, each in enumerate(book.rollout.candidates)]
+    for field, name in askers:
         if name not in book.models:
             yield field, f"model {name!r} is not in `models`, which contains {known}"
 

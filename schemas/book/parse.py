@@ -7,11 +7,12 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.bar_defaults import defaults_for, following_bars
+from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.book import Book, with_traced_origins
 from quorum.schemas.book.contradictions import contradictions, unknown_voters
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.features import FeatureSettings
+from quorum.schemas.book.following_bars import following_bars
 from quorum.schemas.book.idle import (
     Overrides,
     after_change,

@@ -5,7 +5,6 @@ from typing import Any
 
 import msgspec
 
-from quorum.schemas.book.origins import ORIGINS
 from quorum.schemas.migrations.v0_4 import books as v0_4
 from quorum.schemas.migrations.v0_5 import books as v0_5
 from quorum.schemas.migrations.v0_6 import books as v0_6
@@ -32,9 +31,9 @@ def settings_as_they_ran(stored: dict[str, Any]) -> dict[str, Any]:
 
 def with_stored_origins(stored: dict[str, Any]) -> dict[str, Any]:
     """Return a stored book's settings with a section `origins`."""
-    origins = stored.get(ORIGINS)
+    origins = stored.get("origins")
     is_traced = isinstance(origins, dict) and origins.get("stated") is not None
-    return stored if is_traced else stored | {ORIGINS: v0_6.origins_of(stored)}
+    return stored if is_traced else stored | {"origins": v0_6.origins_of(stored)}
 
 
 def as_its_file_reads(stored: bytes) -> bytes:

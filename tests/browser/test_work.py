@@ -16,7 +16,7 @@ from playwright.sync_api import Page, Route, expect
 from quorum.books.files import load_book
 from quorum.connectors.extras import command_for
 from quorum.runs.rundir import RunDir
-from quorum.schemas.book.bar_defaults import of_bar_length
+from quorum.schemas.book.following_bars import of_bar_length
 from tests.support.api.prices import daily_csv
 from tests.support.api.serving import Server
 from tests.support.api.workbench import PAID, VOTING

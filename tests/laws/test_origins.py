@@ -21,7 +21,7 @@ from quorum.schemas.book.real_money import unstated_settings
 from quorum.schemas.book.risk import SIZING_NUMBERS
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import built_in_name
-from tests.schemas.test_every_setting import CASES
+from tests.support.settings.cases import CASES
 from tests.support.settings.harness import FOLDER, book_with, path_of, stating
 from tests.support.streams.accounts import LIMITS
 

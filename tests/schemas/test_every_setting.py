@@ -6,11 +6,10 @@ import pytest
 from quorum.agents.goals import styles
 from quorum.schemas.book import idle, jsonschema, parse
 from quorum.schemas.book.book import Book
-from tests.support.settings import accounts, harness, markets, memory, models, trading, voting
+from tests.support.settings import harness, trading
+from tests.support.settings.cases import CASES
 from tests.support.settings.harness import book_with, every_setting, faults_of, is_ignored_with, logged
 from tests.support.settings.occasions import PORTFOLIO, traded
-
-CASES = markets.CASES | trading.CASES | voting.CASES | memory.CASES | models.CASES | accounts.CASES
 
 
 def test_every_setting_has_a_case():

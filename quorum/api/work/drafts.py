@@ -35,9 +35,9 @@ from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Changeable, ModelOption, SettingOption, WhatIfChange
 from quorum.reports.pages.compare import Finished
 from quorum.runs.time_span import as_setting, parse_span
-from quorum.schemas.book.bar_defaults import of_bar_length
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.following_bars import of_bar_length
 from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.parse import Scalar, with_values

@@ -18,8 +18,8 @@ from quorum.reports.pages.results import Ended, Results, Summary, Unlogged, Valu
 from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import SUMMARY, RunDir, open_run
-from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.following_bars import following_bars
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 

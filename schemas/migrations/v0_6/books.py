@@ -3,8 +3,6 @@
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-from quorum.schemas.book.origins import ORIGINS, entry
-
 _CHOSEN_CASH = {usual * scale for usual in (100_000, 10_000_000) for scale in (1, 100, 1_000, 10_000)}
 """The amounts that Quorum chose, by the currency and by whether the book had futures."""
 _ONLY_WHEN_PRINTED = frozenset(
@@ -16,7 +14,7 @@ _ONLY_WHEN_PRINTED = frozenset(
 
 def is_printed(written: dict[str, Any]) -> bool:
     """Return whether a file is a book that was printed with all its defaults."""
-    return ORIGINS not in written and written.keys() >= _ONLY_WHEN_PRINTED
+    return "origins" not in written and written.keys() >= _ONLY_WHEN_PRINTED
 
 
 def origins_of(settings: dict[str, Any]) -> dict[str, Any]:
@@ -26,9 +24,9 @@ def origins_of(settings: dict[str, Any]) -> dict[str, Any]:
     )
     assumed = _inherited_costs(_section(settings, "venue"))
     if (cash := _number(settings.get("cash"))) in _CHOSEN_CASH and _may_be_scaled(settings):
-        assumed.append(entry("cash", cash))
+        assumed.append(_entry("cash", cash))
     if not _section(settings, "analysts").get("models"):
-        assumed.append(entry("strategy.mode", "advisory"))
+        assumed.append("strategy.mode=advisory")
     return {"stated": ["budget.per_day_usd"] if has_written_budget else [], "assumed": assumed}
 
 
@@ -81,8 +79,12 @@ def _inherited_costs(venue: dict[str, Any]) -> list[str]:
         parent = _section(fees, name.rpartition("@")[2]) if "@" in name else {}
         for cost, value in _section(fees, name).items():
             if value == (parent or venue).get(cost):
-                inherited.append(entry(f"venue.fees.{name}.{cost}", _number(value)))
+                inherited.append(_entry(f"venue.fees.{name}.{cost}", _number(value)))
     return inherited
+
+
+def _entry(path: str, number: Decimal | None) -> str:
+    return f"{path}=null" if number is None else f"{path}={number.normalize():f}"
 
 
 def _number(value: object) -> Decimal | None:

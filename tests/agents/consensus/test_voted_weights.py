@@ -177,10 +177,17 @@ def test_an_old_vote_buys_nothing_after_a_pause(failures: int, bought: int) -> N
     assert len(orders(scene.emitted)) == bought
 
 
-@pytest.mark.parametrize("consensus", [{"agree": 1}, {"fallback": "a"}, {"weights": "accuracy"}])
+def test_a_vote_on_weights_needs_a_majority() -> None:
+    with pytest.raises(BookError, match=r"consensus\.agree"):
+        book_of(consensus={"agree": 1})
+
+
+@pytest.mark.parametrize("consensus", [{"fallback": "a"}, {"weights": "accuracy"}])
 def test_no_setting_lets_a_minority_decide(consensus: dict[str, object]) -> None:
-    with pytest.raises(BookError, match=f"consensus.{next(iter(consensus))}"):
-        book_of(consensus=consensus)
+    book = book_of(consensus=consensus)
+
+    assert book.consensus == book_of(consensus={}).consensus
+    assert f"consensus.{next(iter(consensus))}" in book.origins.unused
 
 
 @pytest.mark.parametrize(("second", "traded"), [({}, []), ({BTC: 0.5}, ["buy 500 BTC"])])

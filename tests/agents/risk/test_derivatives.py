@@ -82,7 +82,6 @@ def test_an_entry_gets_only_the_margin_that_other_positions_and_orders_leave(*, 
 @pytest.mark.parametrize(
     ("instrument", "why"),
     [
-        ({"id": BTC, "leverage": 2}, "has no effect on spot"),
         ({"id": "BTC/USD:BTC@x"}, "use a linear contract"),
         ({"id": "BTC/EUR:EUR@x"}, "is quoted in EUR"),
         ({"id": "BTC/USD:USD@x", "leverage": 200}, "liquidated at once"),
@@ -93,6 +92,10 @@ def test_an_entry_gets_only_the_margin_that_other_positions_and_orders_leave(*, 
 def test_settings_that_cannot_work_are_refused(instrument: dict[str, Any], why: str) -> None:
     with pytest.raises(BookError, match=why):
         make_book([instrument])
+
+
+def test_leverage_on_spot_is_named_as_unused() -> None:
+    assert "instruments.*.leverage" in make_book([{"id": BTC, "leverage": 2}]).origins.unused
 
 
 def test_an_expiry_is_read_as_the_standard_library_reads_it() -> None:

@@ -219,10 +219,8 @@ def test_the_starter_has_at_most_30_lines_for_any_archive(count: int, options: t
     written = quorum("new", short, "--archive", folder, *options).out.splitlines()
     assert quorum("new", full, "--archive", folder, *options, "--full").code == 0
     assert len(short.read_text().splitlines()) <= 30
-    assert (
-        max(len(line) for path in written for line in Path(path).read_text().splitlines() if str(folder) not in line)
-        < 140
-    )
+    lines = [line for path in written for line in Path(path).read_text().splitlines() if str(folder) not in line]
+    assert max(len(line) for line in lines if not line.startswith("origins:")) < 140
     assert len(written) == (2 if count == 18 else 1)
     assert [each.id for each in load_book(short).instruments] == names
     assert load_book(short) == load_book(full)

@@ -7,6 +7,7 @@ import msgspec
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.origins import Origins
 from quorum.testkit.venue.server import ExchangeApi
 from tests.support.pinned import pinned
 
@@ -26,4 +27,10 @@ REAL_BOOK: dict[str, Any] = pinned(
 def with_account(book: Book, name: str = "", **settings: object) -> Book:
     """Return the book with an account at the venue of its first instrument."""
     account = msgspec.convert({"exchange": "binance", **LIMITS, **settings}, AccountSettings)
-    return msgspec.structs.replace(book, name=name or book.name, accounts={venue_of(book.instruments[0].id): account})
+    accounts = {venue_of(book.instruments[0].id): account}
+    return all_stated(msgspec.structs.replace(book, name=name or book.name, accounts=accounts))
+
+
+def all_stated(book: Book) -> Book:
+    """Return a book whose settings all count as its user's when they are sent, as real money requires."""
+    return msgspec.structs.replace(book, origins=Origins())

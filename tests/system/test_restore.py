@@ -56,6 +56,7 @@ from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal, transactional_id
 from tests.support.agents.executor.world import ACCOUNT
+from tests.support.streams.accounts import all_stated
 from tests.support.system import threads
 from tests.support.system.kafka.broker import Broker, Partition, Transaction
 from tests.support.system.kernel import Kernel
@@ -392,7 +393,7 @@ def test_unanswered_orders_are_repeated_when_they_may_be_lost_but_not_for_a_user
         assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 4
 
     account = msgspec.structs.replace(ACCOUNT, **{"kind": "own"} if is_own else {"exchange": "binance"})
-    Stage().play(scene, msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account}))
+    Stage().play(scene, all_stated(msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account})))
 
 
 def test_a_book_whose_journal_is_lost_cannot_be_exported(tmp_path: Path) -> None:

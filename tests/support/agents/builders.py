@@ -20,7 +20,6 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from tests.support.pinned import pinned
 from tests.support.settings.idle import dropping_idle
-from tests.support.streams.accounts import all_stated
 
 T0 = 1_704_067_200 * NS_PER_S
 """2024-01-01, midnight UTC."""
@@ -59,8 +58,7 @@ def make_book(
     for name, section in sections.items():
         mergeable = isinstance(section, dict) and isinstance(settings.get(name), dict)
         settings[name] = {**settings[name], **section} if mergeable else section
-    book = parse_book(dropping_idle(pinned(settings), "risk.order_pct", *may_idle))
-    return all_stated(book) if book.accounts else book
+    return parse_book(dropping_idle(pinned(settings), "risk.order_pct", *may_idle))
 
 
 def target_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 0, **sections: Any) -> Book:

@@ -12,7 +12,9 @@ import quorum
 from quorum import LONG, Want, rule
 from quorum.books.files import load_book
 from quorum.cli.live import book_files
+from quorum.reports.measures.assumptions import assumed_line
 from quorum.schemas.errors import BookError
+from tests.support.settings.harness import book_with
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.research.backtest.CaveatWarning")
 
@@ -38,6 +40,13 @@ def test_a_slide_costs_the_stated_risk_with_or_without_a_stop_of_the_rule(want: 
 
     first, *_ = quorum.backtest(rule=holds, **AT_RISK).trades.to_pylist()
     assert -1_100 < first["net_pnl"] < -800
+
+
+def test_the_result_names_the_stop_that_it_has_assumed() -> None:
+    risk = {"risk_per_trade_pct": 1}
+
+    assert "2 ATRs" in assumed_line(book_with({"risk": risk}))
+    assert "ATRs" not in assumed_line(book_with({"risk": risk, "exits.stop_pct": 2}))
 
 
 @pytest.mark.parametrize("strategy", [{}, {"rule": "sma_cross"}, {"signal": np.ones(len(DAYS))}])

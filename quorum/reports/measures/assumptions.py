@@ -6,6 +6,7 @@ becomes a caveat.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from quorum.agents.goals.levels import DEFAULT_STOP_ATR
 from quorum.display.formats import number
 from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.trades import RoundTripBuilder
@@ -43,6 +44,8 @@ def assumed_line(book: Book, run_notes: Iterable[Caveat] = (), *, has_simulated_
         clauses.append(f"{book.cash:,f} {book.currency} of cash")
     if book.strategy.rule == DEFAULT_RULE and not book.is_stated("strategy.rule"):
         clauses.append(f"the rule {DEFAULT_RULE}")
+    if book.risk.sizing == "risk_per_trade" and not book.sets_stop:
+        clauses.append(f"a stop of {DEFAULT_STOP_ATR:g} ATRs for entries without one")
     if has_simulated_fills:
         clauses += _default_costs(book)
     clauses += filter(None, (note.values.get("in_brief") for note in run_notes))

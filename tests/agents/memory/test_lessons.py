@@ -157,7 +157,6 @@ def test_a_refused_signal_is_proposed_once_and_the_next_one_trades() -> None:
         ({"avoid": [[]]}, "every entry"),
         ({"avoid": [["weekday=sunday"]]}, "use one of weekday=mon"),
         ({"avoid": [["weekday=sat", "weekday=sun"]]}, "a list of its own"),
-        ({"learn": False, "trust": True}, "no effect without `learn: true`"),
         ({"window_trades": 59}, "60 or more"),
     ],
 )

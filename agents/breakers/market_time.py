@@ -14,8 +14,12 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.breakers import UnpricedFill, Watermark
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.order_states import SIGN
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import OrderFilled
+
+LATE_FILL_NS = 10 * NS_PER_S
+"""How long after a backlog the loss breakers wait for the fill of a stop that its prices have passed."""
 
 
 def on_backlog(desk: Desk, backlog: BacklogFound) -> None:
@@ -76,6 +80,17 @@ def next_deferred_at(watermark: Watermark) -> int:
     """Return the time of the first fill or restart of a loss breaker that the watermark has not reached, or `NEVER`."""
     first_fill_at = watermark.early_fills[0].filled_at if watermark.early_fills else NEVER
     return min(first_fill_at, watermark.restart_at)
+
+
+def has_passed_stop(desk: Desk) -> bool:
+    """Return whether an instrument's last price lies beyond the stop of a position that is still open."""
+    for name in desk.active_instruments:
+        instrument = desk.instruments[name]
+        for lot in instrument.orders.lots.values():
+            stop = lot.stop.price if lot.quantity and lot.stop else None
+            if stop and lot.side * (instrument.market.price - float(stop)) <= 0.0:
+                return True
+    return False
 
 
 def _pass_time(desk: Desk, watermark: Watermark, to: int) -> None:

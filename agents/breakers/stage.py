@@ -10,6 +10,7 @@ A breaker is measured in the function that learns its value. `board` then compar
 from collections.abc import Sequence
 from decimal import Decimal
 
+from quorum.agents import agenda
 from quorum.agents.breakers import board, doubts, faults, losses, market_time, markets, strategy, timetable, voters
 from quorum.agents.breakers.market_time import advance_watermark, before_clock_moves
 from quorum.agents.breakers.strategy import is_answer_awaited, on_silent_strategy
@@ -132,6 +133,14 @@ def on_timer(desk: Desk) -> None:
     # Behind the watermark, equity is that of the past. It is kept up to date, and judged once the prices have come.
     if desk.breakers.watermark:
         losses.recompute_equity(desk)
+        return
+
+    # A stop that the backlog's prices have passed has filled at that time. Until its fill is reported, the position
+    # would be valued at a later price, with a loss that it never had.
+    fills_due_at = desk.breakers.catching_up_until + market_time.LATE_FILL_NS
+    if desk.now < fills_due_at and market_time.has_passed_stop(desk):
+        losses.recompute_equity(desk)
+        agenda.set_timer(desk, fills_due_at)
         return
 
     # At the end of a trading day, checking the equity also restarts the daily loss from zero. That must precede the

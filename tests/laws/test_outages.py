@@ -12,7 +12,7 @@ from tests.support.tiers import sized
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", range(sized(20, nightly=500)))
+@pytest.mark.parametrize("seed", sorted({111, *range(sized(20, nightly=500))}))
 def test_a_book_recovers_from_an_outage(seed):
     assert failure_of(seed) == ""
 
@@ -27,6 +27,9 @@ BUGS = {
         "streams.workers.paper.market_time",
         "replace(row, observed_at=self.at)",
         "replace(row, occurred_at=row.observed_at + 10**10, observed_at=row.observed_at + 10**10)",
+    ),
+    "loss-is-judged-before-a-stop-fills": Bug(
+        "desk", 111, "agents.breakers.market_time", "                return True", "                return False"
     ),
     "skipped-deadline-is-an-outage": Bug(
         "gateway", 19, "agents.breakers.voters", "if desk.breakers.watermark:", "if False:"

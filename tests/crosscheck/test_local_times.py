@@ -3,11 +3,12 @@
 from typing import Any
 
 import numpy as np
-import pandas as pd
-import polars as pl
 import pytest
 
 import quorum
+
+pd = pytest.importorskip("pandas", reason="run `make crosscheck`")
+pl = pytest.importorskip("polars", reason="run `make crosscheck`")
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.research.backtest.CaveatWarning")
 

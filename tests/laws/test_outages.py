@@ -12,7 +12,7 @@ from tests.support.tiers import sized
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", sorted({111, *range(sized(20, nightly=500))}))
+@pytest.mark.parametrize("seed", sorted({111, 472, *range(sized(20, nightly=500))}))
 def test_a_book_recovers_from_an_outage(seed):
     assert failure_of(seed) == ""
 

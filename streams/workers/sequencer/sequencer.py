@@ -24,7 +24,7 @@ from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
-from quorum.streams.pace import BEHIND_NS, TICK_NS
+from quorum.streams.pace import TICK_NS
 from quorum.streams.supervisor.monitoring.metrics import SequencerMeter
 from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.admin import deployment
@@ -493,7 +493,8 @@ class Sequencer(WorkerService):
         """Ask Kafka where the inputs end if this sequencer was held up, so that `inputs.is_behind` can be trusted."""
         if inputs.is_behind:
             return
-        was_delayed = now - self._backlog_checked_at > BEHIND_NS
+        # A clock event that passed waiting prices by more would look like a gap in the data.
+        was_delayed = now - self._backlog_checked_at > 2 * TICK_NS
         if was_delayed:
             inputs.refresh_is_behind()
         self._backlog_checked_at = now

@@ -108,6 +108,10 @@ def test_forged_recordings_are_not_opened(place: str) -> None:
     assert "No difference" in succeeds("replay", "run")
 
 
+def test_without_its_last_voter_the_rule_trades_alone() -> None:
+    assert "advisory" in succeeds("replay", "run", "--without", "m")
+
+
 def test_mistakes_get_one_sentence() -> None:
     for arguments, expected in {
         "--set risk.order_pct": "write PATH=VALUE",
@@ -118,7 +122,6 @@ def test_mistakes_get_one_sentence() -> None:
         "--set strategy.mode=strict": "advisory",
         "--set commission=0.001": "venue.taker_bps, in basis points",
         "--without x": "the choices are: m",
-        "--without m": "use advisory",
         "--rule x": "there is no rule 'x'",
         "--rule ema_trend --set strategy.with.x=1": "ema_trend.py",
         "--out run": "would replace",

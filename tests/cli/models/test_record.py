@@ -88,7 +88,8 @@ def test_recorded_answers_are_replayed_without_model_calls(tmp_path: Path, stub:
     coverage = json.loads((tmp_path / "run" / "summary.json").read_text())["run"]["coverage"]["one"]
     assert (coverage["recorded"], coverage["calls"], coverage["cost_usd"]) == (QUESTIONS, 0, "0")
     assert float(coverage["recorded_cost_usd"]) > 0
-    assert f"$0.0000 in this run and ${float(coverage['recorded_cost_usd']):.4f} when recorded" in result.out
+    notes = quorum("explain", tmp_path / "run", "--notes").out
+    assert f"$0.0000 in this run and ${float(coverage['recorded_cost_usd']):.4f} when recorded" in notes
     assert "Paid when recorded, USD" in (tmp_path / "run" / "report.html").read_text()
     assert stub.calls == QUESTIONS
     result = quorum("replay", book, "--verdicts", tmp_path / "c", "--out", tmp_path / "other")

@@ -328,13 +328,14 @@ def test_extra_body_cannot_touch_the_model_the_messages_or_the_limits(body: dict
         provider_of(settings_of(OPENAI, server, extra_body=body), 1.0)
 
 
-@pytest.mark.parametrize(
-    "settings",
-    [{"kind": "anthropic", "seed": 1}, {"kind": "trend", "extra_body": {"a": 1}}, {"extra_body": {"a": {1j}}}],
-)
-def test_a_setting_that_cannot_be_sent_is_refused(settings: dict[str, Any]) -> None:
-    with pytest.raises(BookError, match=r"models\.m\.(seed|extra_body)"):
-        model_in_a_file(**settings)
+def test_a_setting_that_cannot_be_sent_is_refused() -> None:
+    with pytest.raises(BookError, match=r"models\.m\.extra_body"):
+        model_in_a_file(extra_body={"a": {1j}})
+
+
+def test_a_setting_that_a_kind_does_not_take_is_left_out() -> None:
+    assert model_in_a_file(kind="anthropic", seed=1).seed is None
+    assert not model_in_a_file(kind="trend", extra_body={"a": 1}).extra_body
 
 
 @pytest.mark.parametrize(

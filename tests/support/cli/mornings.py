@@ -25,7 +25,7 @@ HOLIDAYS = {date(2026, 1, 1), date(2026, 1, 19), date(2026, 2, 16), date(2025, 1
 DAY_MS = 86_400_000
 HORIZON_DAYS = 5
 STAKE = 100_000 * 0.20 / HORIZON_DAYS
-ROUND_TRIP = 2 * (5 + 1) / 10_000
+ROUND_TRIP = 2 * (10 + 1) / 10_000
 
 
 class DailyBar(NamedTuple):

@@ -320,7 +320,6 @@ def test_a_program_runs_only_if_trusted_and_ends_with_its_session(tmp_path: Path
     [
         ({"analysts": {"models": ["m"], "mask": True}}, "turn analysts.mask off"),
         ({"agent": {"uses": ["m"]}}, "is not a hosted model"),
-        ({"agent": {"kind": "python", "tools": ["news"]}}, "one of kind agent"),
         ({"budget": {"models": {"gpt": {"per_day_usd": 1}}}}, "do not cover an agent's calls"),
     ],
 )

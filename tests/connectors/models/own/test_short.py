@@ -73,7 +73,7 @@ def test_a_run_that_begins_in_the_training_period_says_so(tmp_path: Path, start:
     settings = read_settings(EXAMPLES / "btc.yaml")
     settings["models"]["trend"] = {"kind": "local", "weights": str(path)}
     book = build_book(settings, EXAMPLES / "btc.yaml")
-    caveats = of_trading(book, TradingWatch(), 0, None, (start, AT + 10))
+    caveats = of_trading(book, TradingWatch(), 0, None, (start, AT + 10), is_simulated=True)
     warnings = [caveat.values for caveat in caveats if caveat.code == "look_ahead"]
     assert warnings == [{"model": "trend", "until": "2024-01-01 00:00:00"}] * is_warned
 

@@ -144,12 +144,17 @@ def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
                 yield field, f"all its conditions must hold at once; give each `{kind}` a list of its own"
 
 
-def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+def missing_fees(book: Book) -> Iterator[tuple[str, str]]:
+    """Yield each fee per unit that an instrument lacks, because that of another kind has replaced the basis points."""
     for each in book.instruments:
         fees = book.venue.at(each.id)
         if each.traded and (fees.fee_per_share or fees.fee_per_contract) and not fees.in_bps(each, 1.0, 1):
             missing = "fee_per_share" if each.kind == "spot" else "fee_per_contract"
             yield f"venue.{missing}", f"{each.id} has `kind: {each.kind}` and would trade for free; set its fee"
+
+
+def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    yield from missing_fees(book)
     for name in book.venue.interest:
         if not any(is_same_money(name, held) for held in (book.currency, *book.conversions)):
             yield f"venue.interest.{name}", f"the book has no {name}; correct the name or remove it"

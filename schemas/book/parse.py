@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.book import Book, with_traced_origins
-from quorum.schemas.book.contradictions import contradictions, unknown_voters
+from quorum.schemas.book.contradictions import contradictions, missing_fees, unknown_voters
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.following_bars import following_bars
@@ -86,6 +86,7 @@ def book_as_stated(data: object) -> Book:
     except msgspec.ValidationError as error:
         raise _invalid(error) from None
     _refuse_contradictions(unknown_voters(book))  # what settings need is looked up by these names
+    _refuse_contradictions(missing_fees(book))  # leaving out the idle fee would hide that
     return with_traced_origins(book, written, filled)
 
 

@@ -162,7 +162,7 @@ KILLED = """
 import sys
 from pathlib import Path
 from quorum.runs.cassette import CassetteWriter
-from tests.connectors.models.test_budget import started
+from tests.connectors.test_budget import started
 writer = CassetteWriter(Path(sys.argv[1]), "r")
 for n in range(1_000_000):
     writer.append(started(str(n), "0.5"))

@@ -202,7 +202,11 @@ def test_the_scan_equals_a_full_sort(values: tuple[int, int], within: int) -> No
     )
 
 
-@pytest.mark.parametrize("rag", [{"min_similar_trades": 11}, {"show_to_models": True}])
-def test_settings_without_an_effect_are_refused(rag: dict[str, Any]) -> None:
-    with pytest.raises(BookError, match=next(iter(rag))):
-        make_book(models=0, rag=rag, strategy={"rule": "ema_cross"})
+def test_a_filter_that_could_judge_no_entry_is_refused() -> None:
+    with pytest.raises(BookError, match="min_similar_trades"):
+        make_book(models=0, rag={"min_similar_trades": 11}, strategy={"rule": "ema_cross"})
+
+
+def test_similar_trades_for_no_model_are_named_as_unused() -> None:
+    book = make_book(models=0, rag={"show_to_models": True}, strategy={"rule": "ema_cross"})
+    assert "rag.show_to_models" in book.origins.unused

@@ -123,7 +123,6 @@ def book_yaml(
         values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
         written[ORIGINS] = values[ORIGINS]
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
-        text = re.sub(r"(?m)^  (per_day_usd: 10|agreed: \[\]) ", r"  # \1 ", text)  # nor may a default be consent
     about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
     more = "" if full or title else "   (`quorum new --full` writes every other setting)"
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"

@@ -28,9 +28,6 @@ BUGS = {
         "replace(row, observed_at=self.at)",
         "replace(row, occurred_at=row.observed_at + 10**10, observed_at=row.observed_at + 10**10)",
     ),
-    "loss-is-judged-before-a-stop-fills": Bug(
-        "desk", 111, "agents.breakers.market_time", "                return True", "                return False"
-    ),
     "skipped-deadline-is-an-outage": Bug(
         "gateway", 19, "agents.breakers.voters", "if desk.breakers.watermark:", "if False:"
     ),

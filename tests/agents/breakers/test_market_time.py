@@ -56,6 +56,20 @@ def test_a_late_price_still_counts_for_what_was_held_before():
     assert tripped(scene) == ["daily_loss"]
 
 
+@pytest.mark.parametrize(("has_filled", "trips"), [(True, []), (False, ["daily_loss"])])
+def test_a_loss_beyond_a_stop_that_a_backlog_has_passed_waits_for_that_stops_fill(has_filled, trips):
+    scene = scene_with(max_daily_loss_pct=2)
+    orders = orders_in(scene.send(wants(1, "long", stop=99.0)))
+    scene.send(fill_at(orders["entry"], 100.0, 1.1), backlog(1.1, until=3))
+    scene.send(trade(2, 99.0, 1), trade(2.5, 95.0, 2), clock(3.01))
+    assert tripped(scene) == []
+
+    if has_filled:
+        scene.send(replace(fill_at(orders["stop"], 99.0, 2), observed_at=at(3.02)))
+    scene.send(clock(3.2))
+    assert tripped(scene) == trips
+
+
 # The end of a day
 
 

@@ -107,7 +107,7 @@ def parse_settings(
     except BookError as error:
         raise explained(error, settings).in_file(path) from None
 
-    # A limit that Quorum has printed is nobody's consent, whoever trusts the file.
+    # Only a limit that the user has written counts as consent, even in a trusted file.
     stated_limits = filter(book.is_stated, spending_limits(book))
     return agreed_to(book, set(agreed_in(settings)).intersection(stated_limits))
 

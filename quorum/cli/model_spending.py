@@ -62,7 +62,7 @@ def confirm_estimates(books: Sequence[Book], found: Sequence[Estimate], *, yes: 
 
 
 def tell_of_untrusted_budget(book: Book) -> None:
-    """Say why the user is asked although the book has a budget, if that is so."""
+    """If a book has a budget that the user has not trusted, explain that it does not count as consent."""
     from quorum.schemas.book.book import spending_limits
 
     if any(book.is_stated(path) and path not in book.budget.agreed_limits for path in spending_limits(book)):

@@ -31,7 +31,7 @@ def load_plan(
 ) -> ExperimentPlan:
     """Read an experiment's YAML file and the books that it names. Raises BookError with the file and the reason.
 
-    `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book. `warn` is told of unused ones.
+    `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book. `warn` reports any unused ones.
     """
     try:
         matrix = msgspec.convert(read_yaml(path), Matrix)

@@ -9,7 +9,7 @@ import signal
 import sys
 import threading
 
-from quorum.cli.main import run
+from quorum.cli.main import run_command
 from quorum.display.console import ProgressBar
 from quorum.runtime.environment import JOB
 from quorum.strategies.confined_process import limit
@@ -36,7 +36,7 @@ def _main(commands: list[list[str]], digests: list[str]) -> None:
     for arguments in commands:
         sys.argv[1:] = arguments
         try:
-            run()
+            run_command()
         except SystemExit as ending:
             if ending.code:
                 raise

@@ -17,6 +17,7 @@ from quorum.runtime.allowance import COMMAND
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.runtime.environment import is_job
 from quorum.runtime.garbage_collection import freeze
+from quorum.runtime.kafka_exit import exit_before_teardown
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.schemas.logins import without_logins
 
@@ -67,7 +68,13 @@ _STDERR = 2
 
 
 def run() -> None:
-    """Run the command line; a user's mistake prints one sentence, not a traceback."""
+    """Run the command line as this process's whole program."""
+    with exit_before_teardown():
+        run_command()
+
+
+def run_command() -> None:
+    """Run the command in `sys.argv`, and raise SystemExit. A user's mistake prints one sentence, not a traceback."""
     faulthandler.enable(_STDERR)  # a crash in native code would otherwise leave no trace
     guard_output()
     atexit.register(freeze)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import patch
 
-from quorum.cli.main import run
+from quorum.cli.main import run_command
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples"
@@ -28,7 +28,7 @@ def quorum(*args: str | Path) -> CommandResult:
     err = StringIO()
     with redirect_stdout(out), redirect_stderr(err), patch.object(sys, "argv", ["quorum", *map(str, args)]):
         try:
-            run()
+            run_command()
             code: object = 0
         except SystemExit as end:
             code = end.code

@@ -194,7 +194,8 @@ class Session:
         for worker in workers:
             self._end(worker, signal.SIGTERM)
         for worker in workers:
-            assert worker.wait(PATIENCE_S) == 0, self.log_of(worker)[-LOG_TAIL_CHARS:]
+            exit_code = worker.wait(PATIENCE_S)
+            assert exit_code == 0, f"exit code {exit_code}: {self.log_of(worker)[-LOG_TAIL_CHARS:]}"
 
     def _end(self, worker: subprocess.Popen[bytes], how: signal.Signals) -> None:
         if worker.poll() is None:

@@ -47,14 +47,14 @@ Bars = Mapping[str, Sequence[DailyBar]]
 
 _EVERY_MORNING = """
 import sys, sitecustomize
-from quorum.cli.main import run
+from quorum.cli.main import run_command
 from quorum.connectors.sources import service
 service.sleep = lambda _: None
 for now in sys.argv[1:]:
     sitecustomize.CLOCK.set(int(now))
     sys.argv = ["quorum", "ask", "--alerts", "alerts.yaml"]
     try:
-        run()
+        run_command()
     except SystemExit as end:
         assert not end.code
 """

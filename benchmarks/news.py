@@ -72,7 +72,7 @@ def run(*words: str) -> None:
 def prepare(services: Services, ticker: str, day: date, rows: list[Headline]) -> None:
     """Download a day's headlines into the working folder, and write prices and a daily book for them."""
     services.articles = [Article(f"{each.seen:%Y-%m-%dT%H:%M:%SZ}", each.title, domain=each.domain) for each in rows]
-    period = "--since", str(day), "--until", str(day + timedelta(1))
+    period = "--from", str(day), "--to", str(day + timedelta(1))
     run("data", "download", "news", "--source", "gdelt", "--symbol", ticker, "--name", NAMES[ticker], *period)
 
     bars = (f"{day + timedelta(n)},100,102,99,{100 + n % 2},1000\n" for n in range(-9, 3))

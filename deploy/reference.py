@@ -18,6 +18,7 @@ from typer.core import TyperOption
 
 from quorum.books.docstrings import event_docs, feed_docs, setting_docs
 from quorum.cli.commands import PANELS, Command, all_commands
+from quorum.cli.spellings import OPTION_ALIASES
 from quorum.connectors.feeds.settings import Kind
 from quorum.display.output import json_text
 from quorum.schemas import fields
@@ -128,6 +129,7 @@ was. A backtest that fails or is interrupted still leaves a readable log.
 - `130`: You pressed Ctrl-C. A backtest's result is marked as partial.
 - `143`: A second SIGTERM has ended a worker at once."""
 SHARED_OPTIONS = 'Several commands take these options. Each command below lists the ones it takes after "Shared".'
+OTHER_SPELLINGS = "The help and the docs show one spelling of each option. These work too."
 SHARED_BY = 3
 """An option that this many commands have, with the same help, is described once."""
 
@@ -137,12 +139,20 @@ def _commands_page() -> Iterator[str]:
     uses = Counter(_parameter(each) for command in commands.values() for each in command.params if _is_option(each))
     by_name = {line.split()[1]: line for line, count in reversed(uses.most_common()) if count >= SHARED_BY}
     shared = sorted(by_name.values())
-    yield from (COMMANDS, "## Shared options", SHARED_OPTIONS, "\n".join(shared), "## Exit codes", EXIT_CODES)
+    yield from (COMMANDS, "## Shared options", SHARED_OPTIONS, "\n".join(shared))
+    yield from ("## Other spellings", OTHER_SPELLINGS, "\n".join(map(_alias, OPTION_ALIASES)))
+    yield from ("## Exit codes", EXIT_CODES)
     for title, panel in PANELS.items():
         yield f"## {title}"
         for path, command in commands.items():
             if path[0] in panel:
                 yield from _command(path, command, shared)
+
+
+def _alias(spelling: str) -> str:
+    alias = OPTION_ALIASES[spelling]
+    where = f" in {' and '.join(f'`{command}`' for command in alias.commands)}" if alias.commands else ""
+    return f"- `{spelling}` for `{alias.option}`{where}"
 
 
 def _command(path: tuple[str, ...], command: Command, shared: list[str]) -> Iterator[str]:

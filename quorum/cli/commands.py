@@ -13,6 +13,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from quorum.cli.command_suggestions import GUESSES
+from quorum.cli.spellings import aliases_of
 from quorum.schemas.errors import QuorumError
 
 type Command = TyperCommand | TyperGroup
@@ -141,8 +142,16 @@ def _load(name: str) -> Command:
     for path, leaf in _leaves((name,), command):
         if path[0] in ON_LIVE_BOOKS or " ".join(path) in ON_LIVE_BOOKS:
             leaf.params.append(_log_option())
+        _accept_aliases(path, leaf)
     command.short_help = COMMANDS[name].summary  # a shell shows it beside a completion
     return command
+
+
+def _accept_aliases(path: tuple[str, ...], command: Command) -> None:
+    """Let a command's parser read the other spellings of its options."""
+    if aliases := aliases_of(path, {option for parameter in command.params for option in parameter.opts}):
+        names = {spelling.removeprefix("--"): option.removeprefix("--") for spelling, option in aliases.items()}
+        command.context_settings = {**command.context_settings, "token_normalize_func": lambda x: names.get(x, x)}
 
 
 @cache

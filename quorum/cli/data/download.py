@@ -48,23 +48,23 @@ def download(
         ),
     ],
     since: Annotated[
-        str, typer.Option(help="Start in UTC, such as 2020-01-01. Bars are selected by their closing time.")
+        str,
+        typer.Option("--from", help="Start in UTC, such as 2020-01-01. Bars are selected by their closing time."),
     ],
     exchange: Annotated[
         str,
         typer.Option(
-            "--exchange",
             "--source",
             help="Where to download from. For crypto, an exchange's id in ccxt, such as binance. For stocks, yahoo"
             " or alpaca. For news, alpaca, finnhub, gdelt or yahoo.",
         ),
     ] = "",
-    until: Annotated[str | None, typer.Option(help="End in UTC, exclusive. Default: a minute ago.")] = None,
+    until: Annotated[str | None, typer.Option("--to", help="End in UTC, exclusive. Default: a minute ago.")] = None,
     into: Annotated[str, typer.Option(help="The archive to write to: a folder or s3://BUCKET/PREFIX.")] = "archive",
     timeframe: Annotated[
-        str, typer.Option(help="Bar length, such as 1m, 15m, 1h or 1d. Default: 1m, or 1d for stocks.")
+        str, typer.Option("--interval", help="Bar length, such as 1m, 15m, 1h or 1d. Default: 1m, or 1d for stocks.")
     ] = "",
-    instrument: Annotated[str, typer.Option(help="The instrument's id in the archive. Default: SYMBOL@EXCHANGE.")] = "",
+    instrument: Annotated[str, typer.Option(help="The instrument's id in the archive. Default: SYMBOL@SOURCE.")] = "",
     name: Annotated[str, typer.Option(help="For news from GDELT: the name to search for, such as Nvidia.")] = "",
     define: Define = None,
 ) -> None:
@@ -76,32 +76,32 @@ def download(
 
     \b
     A year of one-minute bars, and later the bars since then:
-      quorum data download ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 \\
-        --until 2026-01-01 --into archive
-      quorum data download ohlcv --exchange binance --symbol BTC/USDT --since 2025-01-01 --into archive
+      quorum data download ohlcv --source binance --symbol BTC/USDT --from 2025-01-01 \\
+        --to 2026-01-01 --into archive
+      quorum data download ohlcv --source binance --symbol BTC/USDT --from 2025-01-01 --into archive
 
     \b
     Hourly bars of a perpetual, into a bucket:
-      quorum data download ohlcv --exchange binance --symbol BTC/USDT:USDT --timeframe 1h \\
-        --since 2020-01-01 --into s3://lake/archive
+      quorum data download ohlcv --source binance --symbol BTC/USDT:USDT --interval 1h \\
+        --from 2020-01-01 --into s3://lake/archive
 
     \b
     The funding rates of a perpetual:
-      quorum data download funding --exchange binance --symbol BTC/USDT:USDT --since 2025-01-01
+      quorum data download funding --source binance --symbol BTC/USDT:USDT --from 2025-01-01
 
     \b
     A stock's daily bars and corporate actions:
-      quorum data download ohlcv --exchange yahoo --symbol AAPL --since 2000-01-01
+      quorum data download ohlcv --source yahoo --symbol AAPL --from 2000-01-01
 
     \b
     Every trade of a day:
-      quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 --until 2026-03-02
+      quorum data download trades --source kraken --symbol BTC/USD --from 2026-03-01 --to 2026-03-02
 
     \b
     News, statements and inflation, each as it was known:
-      quorum data download news --source gdelt --symbol NVDA --name Nvidia --since 2026-01-01
-      quorum data download statements --symbol NVDA --since 2026-01-01
-      quorum data download series --symbol CPIAUCSL --since 2026-01-01
+      quorum data download news --source gdelt --symbol NVDA --name Nvidia --from 2026-01-01
+      quorum data download statements --symbol NVDA --from 2026-01-01
+      quorum data download series --symbol CPIAUCSL --from 2026-01-01
     """
     from quorum.importers.downloads.progress import BackfillRequest
     from quorum.importers.files.settings import check_instrument, parse_interval
@@ -116,7 +116,7 @@ def download(
     why = f"does not apply to {what} from {exchange}"
     is_given_and_idle = {
         IdleOption("--name", why): name and exchange != "gdelt",
-        IdleOption("--timeframe", why): timeframe and what != "ohlcv",
+        IdleOption("--interval", why): timeframe and what != "ohlcv",
         IdleOption("--instrument", why, is_counted_on=True): instrument and what == "series",
         IdleOption("--define", why, is_counted_on=what not in SOURCES): define and what not in ("ohlcv", "trades"),
     }
@@ -135,7 +135,7 @@ def download(
         return
     if exchange in ("yahoo", "alpaca"):
         if what != "ohlcv" or timeframe not in ("", "1d") or "://" in into:
-            raise ArchiveError(f"--exchange {exchange}: only daily ohlcv can be downloaded, and only into a folder")
+            raise ArchiveError(f"--source {exchange}: only daily ohlcv can be downloaded, and only into a folder")
         _download_stock(
             exchange, symbol, (since_ns or 0, min(until_ns or now_ns, now_ns)), Path(into), instrument, define
         )
@@ -152,7 +152,7 @@ def download(
         until_ns=min(until_ns or settled_ns, settled_ns),
     )
     if request.since_ns >= request.until_ns:
-        raise ArchiveError(f"--since {since}: must be before the end ({until or 'a minute ago'})")
+        raise ArchiveError(f"--from {since}: must be before the end ({until or 'a minute ago'})")
     _download_market(request, into, ImportEvidence(stated_values(define)))
 
 
@@ -164,7 +164,7 @@ def _source(what: str, given: str) -> str:
     if choices and given not in choices:
         raise ArchiveError(f"for {what}, set --source to {' or '.join(choices)}")
     if not given:
-        raise ArchiveError(f"for {what}, set --exchange, as in --exchange binance")
+        raise ArchiveError(f"for {what}, set --source, as in --source binance")
     return given
 
 
@@ -200,7 +200,7 @@ def _download_published(
         raise coverage.failure
     if not coverage.rows:
         kind = "statements in US GAAP and dollars" if what == "statements" else what
-        raise ArchiveError(f"{source} has no {kind} of {symbol} in this period; check the symbol and --since")
+        raise ArchiveError(f"{source} has no {kind} of {symbol} in this period; check the symbol and --from")
     print_table((), coverage.lines(), f"{symbol}: {what} from {source}")
 
 

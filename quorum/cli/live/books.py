@@ -47,7 +47,7 @@ def apply(
     ctx: typer.Context,
     files: Annotated[list[Path], FILES],
     overrides: Overrides = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
+    dry_run: Annotated[bool, typer.Option("--check", help="Only show what would change.")] = False,
     edits: Annotated[
         bool,
         typer.Option(
@@ -67,7 +67,7 @@ def apply(
     allows the workers on this machine to run the Python files that it names.
 
     A change to the sections `risk`, `breakers`, `rag` or `accounts` needs --reason. The exit code is 2 if the books
-    cannot be applied, also with --dry-run.
+    cannot be applied, also with --check.
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
@@ -83,7 +83,7 @@ def apply(
     from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, loaded_registry
 
     if dry_run:
-        ignore_options(ctx, "--dry-run", "reason", "operator", "yes", "accept_edits", "wait_s")
+        ignore_options(ctx, "--check", "reason", "operator", "yes", "accept_edits", "wait_s")
     books = [load_live_book(file, overrides) for file in files]
     event_log, *others = {each.address: each for each in (log_of(book.name) for book in books)}.values()
     if others:

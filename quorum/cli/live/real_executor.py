@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class AccountOptions(NamedTuple):
-    """The command-line options for trading a real account: `--venue`, `--url`, `--confirm` and `--cannot-withdraw`."""
+    """The options for trading a real account: `--venue`, `--venue-url`, `--confirm` and `--key-cannot-withdraw`."""
 
     venue: str
     url: str

@@ -35,7 +35,10 @@ def export(
         ),
     ] = None,
     split_at: Annotated[
-        str | None, typer.Option(help="Start of the validation period, in UTC. Use it instead of --validation-share.")
+        str | None,
+        typer.Option(
+            "--validation-from", help="Start of the validation period, in UTC. Use it instead of --validation-share."
+        ),
     ] = None,
     only: Annotated[
         Literal["correct", "all"],
@@ -54,7 +57,7 @@ def export(
     from quorum.reports.dataset import export as write
 
     if share is not None and split_at is not None:
-        raise ArchiveError("use --validation-share or --split-at, not both")
+        raise ArchiveError("use --validation-share or --validation-from, not both")
     at = parse_time(split_at)
     _print(write(runs, out, form, DEFAULT_SHARE if share is None else share, at, only, model))
     say(out / "manifest.json")

@@ -91,14 +91,15 @@ def compact(
     lake: Lake,
     topics: Topics = None,
     before: Annotated[
-        str | None, typer.Option(help="Merge only hours that end by this time, in UTC. Default: all past hours.")
+        str | None,
+        typer.Option("--to", help="Merge only hours that end by this time, in UTC. Default: all past hours."),
     ] = None,
 ) -> None:
     """Merge the small files of past hours.
 
     Afterwards, the lake has one file for each hour, event type and partition.
 
-    Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
+    Example: quorum ops lake compact s3://bucket/lake --to 2026-01-01
     """
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import counted_progress

@@ -16,7 +16,7 @@ def mcp(
     ctx: typer.Context,
     server: Annotated[Literal["venue", "analyst", "orchestrator"], typer.Argument(help="Server to run.")],
     api: Annotated[
-        str, typer.Option(metavar="URL", help=f"Address of `quorum serve`. Its token is in {VARIABLE}.")
+        str, typer.Option("--url", metavar="URL", help=f"Address of `quorum serve`. Its token is in {VARIABLE}.")
     ] = SERVE_URL,
     also: Annotated[
         list[str] | None,

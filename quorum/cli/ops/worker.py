@@ -62,7 +62,7 @@ def worker(
     start: Start = "latest",
     lake: Lake = "",
     every_s: Every = 60.0,
-    topics: Annotated[list[str] | None, typer.Option("--topics", help="Archive only this topic; repeatable.")] = None,
+    topics: Annotated[list[str] | None, typer.Option("--topic", help="Archive only this topic; repeatable.")] = None,
     feeds: Annotated[Path | None, typer.Option(help="File that defines the feeds.", metavar="FEEDS.yaml")] = None,
     comprehend: WithComprehend = False,
     per_day_usd: PerDayUsd = "",

@@ -36,7 +36,7 @@ def conformance(
         str, typer.Option(help="Price of the test orders. If the venue has a market, choose a price near it.")
     ] = "100",
     quantity: Annotated[str, typer.Option(help="Quantity of the test orders. 0 uses a few lots.")] = "0",
-    wait: Annotated[float, typer.Option(min=1, help="Seconds to wait for an answer.")] = 20.0,
+    wait: Annotated[float, typer.Option("--within", min=1, help="Seconds to wait for an answer.")] = 20.0,
     as_json: AsJson = False,
     overrides: Overrides = None,
 ) -> None:

@@ -17,7 +17,7 @@ VenueName = Annotated[
 Url = Annotated[
     str,
     typer.Option(
-        "--url",
+        "--venue-url",
         help="Address of a test venue, of IB's TWS or of a MetaTrader bridge. Your venue keys are sent there.",
         metavar="URL",
     ),

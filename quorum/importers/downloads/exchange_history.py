@@ -66,7 +66,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
     """Return ccxt's client of an exchange, not yet connected. Raises VenueError if the name is unknown."""
     if name not in ccxt.exchanges:
         suggestion = f"; did you mean {near}?" if (near := exchange_like(name)) else ""
-        raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
+        raise VenueError(f"--source {printable(name)}: not supported by ccxt{suggestion}")
     exchange = getattr(ccxt.async_support, name)()
     use_proxy(exchange)
     check_responses(exchange)
@@ -137,10 +137,10 @@ class ExchangeMarket:
         known = self._exchange.timeframes or {}
         if kind == "bars" and not (self._exchange.has["fetchOHLCV"] and timeframe in known):
             offered = f"it has {', '.join(known)}" if known else "it offers none"
-            raise VenueError(f"--timeframe {timeframe}: {self.name} has no such candles; {offered}")
+            raise VenueError(f"--interval {timeframe}: {self.name} has no such candles; {offered}")
         if kind == "trades" and not self._history:
             raise VenueError(
-                f"--exchange {self.name}: its trades cannot be fetched completely; choose one of"
+                f"--source {self.name}: its trades cannot be fetched completely; choose one of"
                 f" {', '.join(name for name in TRAITS if TRAITS[name].history)}, or fetch candles with"
                 " `quorum data download ohlcv`"
             )

@@ -88,7 +88,7 @@ def unfunded(book: Book, watch: TradingWatch, end: int) -> Iterator[Caveat]:
                 "{instrument} had no funding rate at {count:,} of the {held:,} funding times at which it was held,"
                 " first at {at} UTC. A whole day without one cost an assumed {funding_pct:g} % a year",
                 "add rates with `quorum import funding FILE`, or with"
-                " `quorum data download funding --exchange EXCHANGE --symbol SYMBOL --since DATE`",
+                " `quorum data download funding --source EXCHANGE --symbol SYMBOL --from DATE`",
                 instrument=name,
                 funding_pct=book.venue.at(name).funding_pct,
                 count=len(free),

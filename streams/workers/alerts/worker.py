@@ -358,7 +358,7 @@ def archiver_progress(kafka: Kafka, name: str, group: ConsumerGroupDescription) 
     if not assigned:
         return {}
     try:
-        # A partition that was archived once still counts if the remaining archivers have other `--topics`.
+        # A partition that was archived once still counts if the remaining archivers have another `--topic`.
         commits = group_commits(kafka, name, {*assigned, *partitions_of(PARTITIONS_OF)})
         bounds = bounds_of(kafka, [place for place in {*assigned, *commits} if place[0] in PARTITIONS_OF])
     except (KafkaError, KafkaException) as error:  # one unreachable partition must not stop all other alerts

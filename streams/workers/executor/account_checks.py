@@ -232,7 +232,7 @@ def disagreement(file_book: Book, venue_name: str, registry: Registry) -> str:
     if running_settings != file_settings:
         return (
             f"the file and the running book {file_book.name} differ in the account or instruments at {venue_name}; see"
-            " `quorum books apply --dry-run`, apply the file, and start the executor with it"
+            " `quorum books apply --check`, apply the file, and start the executor with it"
         )
 
     # Only earlier books count: a later one must not keep the first one's executor from restarting.

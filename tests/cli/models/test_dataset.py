@@ -27,7 +27,7 @@ def test_export_reports_the_number_of_examples_per_file(tmp_path: Path) -> None:
         (("nowhere",), "nowhere"),
         (
             (SESSION, "--validation-share", "0.2", "--split-at", "2024-01-01"),
-            "--validation-share or --split-at, not both",
+            "--validation-share or --validation-from, not both",
         ),
         ((SESSION, "--split-at", "soon"), "'soon' is not a date or time"),
         ((SESSION, "--split-at", "1999-01-01"), "a split at 1999-01-01T00:00:00Z leaves nothing to train on"),

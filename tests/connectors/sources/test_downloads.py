@@ -155,7 +155,7 @@ def test_errors_never_show_a_key(
     ("command", "error"),
     [
         ("news", "set --source to alpaca or finnhub or gdelt"),
-        ("ohlcv", "set --exchange"),
+        ("ohlcv", "set --source"),
         ("news --source gdelt", "--name"),
         (f"{FINNHUB} --symbol BTC/USD", "no past news of coins"),
         ("filings --symbol NOPE", "no company with the ticker NOPE"),

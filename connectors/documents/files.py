@@ -3,7 +3,6 @@
 import re
 import textwrap
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from html.parser import HTMLParser
 from pathlib import Path
@@ -12,6 +11,7 @@ import msgspec
 
 from quorum.connectors.documents.library import Document
 from quorum.connectors.extras import not_installed
+from quorum.connectors.text_times import text_known_at
 from quorum.files.size_limits import lines, unpacked
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
@@ -63,12 +63,8 @@ def _document(own: DocumentFields, stated: DocumentFields) -> Document:
 
 
 def _time_of(text: str) -> int:
-    """Return a time in ns, by default of UTC. A date counts from when it has ended in every time zone."""
-    try:
-        at = datetime.fromisoformat(text) + timedelta(hours=0 if len(text) > len("2025-01-31") else 36)
-        ns = int(at.replace(tzinfo=at.tzinfo or UTC).timestamp() + 0.999_999) * NS_PER_S
-    except ValueError, OverflowError:
-        ns = 0
+    """Return when a document became known, in ns, rounded up to a second."""
+    ns = -(-(text_known_at(text) or 0) // NS_PER_S) * NS_PER_S
     if not EARLIEST_NS < ns < LATEST_NS:
         raise ValueError("when did it become known? Set --known-at, or a line's `known_at`: 2025-01-31T16:30-05:00")
     return ns

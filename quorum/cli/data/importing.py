@@ -24,7 +24,8 @@ from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.archive.import_report import ImportReport
-    from quorum.importers.files.settings import ImportSettings, Kind
+    from quorum.importers.files.reading import Kind
+    from quorum.importers.files.settings import ImportSettings
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -119,11 +120,11 @@ def import_(
     ] = "",
     clock_skew: ClockSkew = "auto",
     delay_ms: Annotated[
-        int,
+        int | None,
         typer.Option(
             help="Milliseconds from an event until you could know it, if the file has no receive times.", min=0
         ),
-    ] = 0,
+    ] = None,
     keep_suspicious: Annotated[
         bool,
         typer.Option(

@@ -23,7 +23,9 @@ def series_periods(written: WrittenTimes, batch: ImportBatch) -> WrittenTimes:
         " if it is published at another time, add a column known_at"
     )
     places = dates.searchsorted(written.local).clip(max=len(dates) - 1)
-    length = (ends - dates)[places] - batch.settings.delay_ms * NS_PER_MS  # a delay counts from the end of the date
+    length = (ends - dates)[places] - (
+        batch.settings.delay_ms or 0
+    ) * NS_PER_MS  # a delay counts from the end of the date
     return written._replace(length=np.where(written.is_read, np.maximum(length, NS_PER_DAY), written.length))
 
 

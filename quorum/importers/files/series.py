@@ -16,6 +16,7 @@ from quorum.importers.files.settings import check_key, missing_column
 from quorum.importers.files.symbols import MAX_NAMED, instruments, of_symbol
 from quorum.importers.files.timestamps import RowInstruments, event_times, row_times
 from quorum.schemas.base import MARKET
+from quorum.schemas.known_times import assumed_zone
 
 
 def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
@@ -29,7 +30,7 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     is_for_all = "symbol" not in picked and not batch.settings.instrument
     keys = pa.repeat(MARKET, count) if is_for_all else instruments(picked, batch, count)[0].dictionary_decode()
     if written.get("observed_at", written["ts"]).are_midnights:
-        batch.vendor = batch.vendor._replace(zone="UTC")  # dates need no zone
+        batch.vendor = batch.vendor._replace(zone=assumed_zone(is_text=False))  # dates need no zone
     elif "observed_at" in written and written["ts"].are_midnights:
         written["ts"] = written["ts"]._replace(has_zone=written["ts"].is_read)
     shared = {ROW: picked[ROW], "key": keys} | event_times(written, batch, RowInstruments(np.zeros(count, np.int64)))

@@ -2,21 +2,19 @@
 
 import re
 from collections.abc import Container, Sequence
-from typing import Literal
 
 import msgspec
 
 from quorum.archive.import_report import ImportReport
 from quorum.archive.local_times import split_zone
 from quorum.display.idle_options import IdleOption
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
+from quorum.importers.files.reading import INTERVAL_UNITS_NS, Reading
+from quorum.schemas.base import NS_PER_DAY, base_of
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
 MAX_INTERVAL_NS = 366 * NS_PER_DAY
-Kind = Literal["auto", "bars", "ticks", "funding", "actions", "series", "tweets", "news"]
 _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
-_SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
 _OPTIONAL = {
     "instrument": ("--instrument", "market data, while --key names the subject of texts"),
     "define": ("--define", "prices"),
@@ -38,15 +36,14 @@ OTHER_ZONE = "other zone"
 """Among the settings that a reader has used, the mark that the file's times are in another zone than `tz`."""
 
 
-class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of an import; see `quorum import --help`. Those left out are inferred from the file if possible."""
+class ImportSettings(Reading, frozen=True, kw_only=True):
+    """The options of an import: what the user has stated of the reading, and which rows to store under which names."""
 
-    kind: Kind = "auto"
     instrument: str = ""
     """Key of market rows; the default is `{symbol}@file`. `{symbol}` is replaced by the symbol in the file or its name,
     and `{file}` by its name up to the first dot.
     """
-    define: dict[str, str] = {}
+    define: dict[str, str] = msgspec.field(default_factory=dict)
     """Facts about the instruments, by name; see `instruments.definition`."""
     key: str = ""
     """Key of texts; the default is each row's own symbol."""
@@ -54,28 +51,8 @@ class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Author or publisher of texts that name none."""
     symbol: str = ""
     """Symbols to import from a file with several, separated by commas; `*` takes all of them as one."""
-    mapping: dict[str, str] = {}
-    """The file's column by archive column."""
-    time_format: str = ""
-    """Format of times that are not recognized or are ambiguous, in strptime codes."""
-    time_is: Literal["auto", "open", "close"] = "auto"
-    """Whether a bar's time is that of its opening or its close. `auto` is the opening, unless the file shows
-    otherwise.
-    """
-    decimal: Literal["", ".", ","] = ""
-    """Decimal mark of formatted numbers; the default is what the values show."""
-    encoding: str = ""
-    """Encoding of CSV and JSON; the default is what the file shows."""
-    tz: str = ""
-    """Time zone of times without one; the default is what the file shows."""
     may_assume_utc: bool = False
     """Whether times whose zone nothing shows are taken as UTC. The caller then asks wherever that decides a figure."""
-    interval_ns: int = 0
-    """Length of bars; 0 uses the most common step between them."""
-    clock_skew_ms: int | Literal["auto"] = "auto"
-    """Correction added to receive times. `auto` computes how far the recorder's clock was behind."""
-    delay_ms: int = 0
-    """Assumed delay between an event and its receipt, if the source has no receive times."""
     keep_suspicious: bool = False
     max_lost_pct: float = 1.0
     """Largest share of a source's rows that may be lost; see `Report.losses`."""
@@ -151,7 +128,7 @@ def idle_options(settings: ImportSettings, used: Container[str], reports: Sequen
         "key": True,
         "symbol": settings.symbol != "*",
         "mapping": True,
-        "delay_ms": True,
+        "delay_ms": bool(settings.delay_ms),
         "define": not kinds.isdisjoint(("funding", "actions")),
         "interval_ns": "series" in kinds,
         "time_is": "series" in kinds,
@@ -169,7 +146,7 @@ def parse_interval(text: str) -> int:
     found = _INTERVAL.fullmatch(text)
     if not found or not int(found[1]):
         raise ArchiveError(f"--interval {text}: write a number and a unit (s, m, h or d), such as 1m")
-    length_ns = int(found[1]) * _SECONDS_NS[found[2]]
+    length_ns = int(found[1]) * INTERVAL_UNITS_NS[found[2]]
     if length_ns > MAX_INTERVAL_NS:
         raise ArchiveError(f"--interval {text}: a bar can be at most {MAX_INTERVAL_NS // NS_PER_DAY} days long")
     return length_ns

@@ -21,11 +21,11 @@ from quorum.importers.files.vendors import SERVER
 from quorum.importers.files.written_times import WrittenTimes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.fields import LATEST_NS
+from quorum.schemas.known_times import assumed_zone
 
 UNKNOWN = 0
 """Stands for a time that cannot be read."""
-DEFAULT_ZONE = "America/New_York"
-"""The last of the large markets to reach any time of day."""
+NEW_YORK = "America/New_York"
 TWEET_ADDRESS = r"[/.](?:twitter|x)\.com/(?P<author>\w+)/status/(?P<id>\d+)"
 FINVIZ_CLOCK = r"^\d\d:\d\d[AP]M$"
 TWITTER_EPOCH_MS = 1_288_834_974_657
@@ -67,10 +67,10 @@ def _publication_times(picked: Picked, field: str, batch: ImportBatch) -> pa.Chu
     written = with_zone_completed(written, batch, lambda _: _assumed_zone(picked, written, batch))
     if field == "ts" and (is_mislabeled := _has_finnhubs_clock(picked, written, batch)).any():
         batch.note(
-            f"{is_mislabeled.sum():,} times are taken as {DEFAULT_ZONE}, because Finnhub labels the clock of"
+            f"{is_mislabeled.sum():,} times are taken as {NEW_YORK}, because Finnhub labels the clock of"
             " MarketWatch and others as UTC; if they really are in UTC, add --tz UTC"
         )
-        written = written.in_zone(DEFAULT_ZONE, is_mislabeled, is_ordered=False)
+        written = written.in_zone(NEW_YORK, is_mislabeled, is_ordered=False)
 
     if dated := np.count_nonzero(written.is_read & (written.length == NS_PER_DAY)):
         batch.note(f"{dated:,} rows have only a date, and count as known when that day has ended")
@@ -142,7 +142,7 @@ def _american_midnights_as_dates(written: WrittenTimes) -> WrittenTimes:
     Google News, for one, gives older articles the midnight of California, as 07:00 or 08:00 GMT.
     """
     has_clock = written.is_read & (written.length == 0)
-    for zone in ("America/Los_Angeles", DEFAULT_ZONE):
+    for zone in ("America/Los_Angeles", NEW_YORK):
         may_be_utc = written.is_read & (written.length == 0) & (written.offset == 0)
         days = written.local - written.local % NS_PER_DAY
         midnights = days - written._replace(local=days).in_zone(zone, may_be_utc, is_ordered=False).offset
@@ -165,7 +165,7 @@ def _assumed_zone(picked: Picked, written: WrittenTimes, batch: ImportBatch) -> 
             if written.take(written.lacks_zone).are_dates:
                 return "UTC", f", whose day ends after that of {zone}"
             raise MissingOptionError("its times have no zone", "tz", f"{zone}, UTC or another")
-    return DEFAULT_ZONE, ", which delays them if they are in UTC or any other zone east of it"
+    return assumed_zone(is_text=True), ", which delays them if they are in UTC or any other zone east of it"
 
 
 def _times_in_ids(picked: Picked) -> Ints:

@@ -20,6 +20,7 @@ from quorum.importers.files.written_times import WrittenTimes
 from quorum.importers.instruments.trading_hours import share_outside, zone_in
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.currencies import is_coin
+from quorum.schemas.known_times import assumed_zone
 from quorum.schemas.zones import transitions
 
 SATURDAY = 5
@@ -93,7 +94,7 @@ def event_times(
         return {"occurred_at": occurred, "observed_at": in_utc(written["observed_at"], batch, subject)}
     if settings.delay_ms or closed is None:
         batch.note(
-            f"no receive time in the source: rows are known {settings.delay_ms} ms after they occur (--delay-ms)"
+            f"no receive time in the source: rows are known {settings.delay_ms or 0} ms after they occur (--delay-ms)"
         )
     observed = pc.add(occurred, settings.delay_ms * NS_PER_MS) if settings.delay_ms else occurred
     return {"occurred_at": occurred, "observed_at": observed}
@@ -115,7 +116,7 @@ def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None)
     if batch.vendor.zone:
         return batch.vendor.zone, f", as {batch.vendor.name} has them" if batch.vendor.name else ""
     if subject is None or batch.kind == "funding":
-        return "UTC", ""
+        return assumed_zone(is_text=False), ""
     if zone := usual_session(local, batch.report.interval_ns)[0]:
         return zone, ", whose trading hours they match"
     if zone := _zone_of_exchange(local, batch):
@@ -125,7 +126,7 @@ def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None)
         return "UTC", ", as is usual for markets that never close"
     if batch.settings.may_assume_utc:
         batch.is_zone_assumed = True
-        return "UTC", ""
+        return assumed_zone(is_text=False), ""
     raise MissingOptionError("its times have no zone", "tz", ZONE_EXAMPLES)
 
 

@@ -17,6 +17,7 @@ from quorum.research.frames.tables import Labels
 from quorum.runs.caveat import Caveat
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
+from quorum.schemas.known_times import known_from
 from quorum.strategies.columns.periods import (
     KnownAt,
     evident_reading,
@@ -138,12 +139,12 @@ class Placement:
     def of_series(self, cells: Cells, name: str) -> Ints:
         """Return when each value of a series becomes known, in ns. A date has to end first."""
         if cells.known_at:
-            return cells.known_at.utc + NS_PER_DAY * cells.known_at.are_dates
+            return known_from(cells.known_at.utc, is_date=cells.known_at.are_dates)
         _refuse_repeats(cells, name)
         labels = cells.labels
         steps, is_bar = self._steps(cells, name)
         closes = np.where(steps < 0, 0, self._ends[steps])
-        known = labels.utc + NS_PER_DAY * labels.are_dates
+        known = known_from(labels.utc, is_date=labels.are_dates)
 
         periods = self._periods(cells)
         if periods is not None and (at_bounds := self._at_bounds_of_periods(cells, periods, name)) is not None:
@@ -151,7 +152,7 @@ class Placement:
         if self._is_intraday:
             return np.where(is_bar | labels.are_dates, np.maximum(known, closes), known)
 
-        known = np.where(is_bar, np.maximum(closes, (self._days[steps] + 1) * NS_PER_DAY), known)
+        known = np.where(is_bar, np.maximum(closes, known_from(self._days[steps] * NS_PER_DAY, is_date=True)), known)
         if (is_late := is_bar & (known > closes) & ~np.isnan(cells.values)).any():
             self.caveats.append(
                 Caveat.of(

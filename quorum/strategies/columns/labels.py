@@ -11,7 +11,8 @@ import numpy as np
 
 from quorum.display.formats import day, moment
 from quorum.market.frame import Floats, Ints
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.known_times import known_from
 from quorum.schemas.zones import DAY_S
 from quorum.strategies.columns.periods import (
     are_labeled_right,
@@ -118,7 +119,8 @@ def _rows(times: Ints, index: Any, table: StoredBars) -> Ints:
     are_ends = ends_by_frequency(index)
     if look_like_ends(local * NS_PER_S) if are_ends is None else are_ends:
         if table.bar_s < DAY_S:
-            return _last_rows_before(_in_utc(local // DAY_S * DAY_S + DAY_S, table), table)
+            ends_ns = known_from(local // DAY_S * NS_PER_DAY, is_date=True)
+            return _last_rows_before(_in_utc(ends_ns // NS_PER_S, table), table)
     elif table.known_at == "period_end":
         return _at_period_ends(times, index, table)
     elif table.known_at == "period_start":

@@ -53,7 +53,7 @@ def test_a_document_is_found_from_its_time_on_under_its_key_even_in_an_open_libr
     timed = "2023-12-31T20:00-05:00"
     dated = "2024-01-01"
     imported(tmp_path, {"text": "Sales rose.", "known_at": timed}, {"text": "Sales grew.", "known_at": dated})
-    best = [texts(library, "sales", now, 1) for now in (at(60) - 1, at(60), at(36 * 60) - 1, at(36 * 60))]
+    best = [texts(library, "sales", now, 1) for now in (at(60) - 1, at(60), at(29 * 60) - 1, at(29 * 60))]
     assert best == [["Sales fell."], ["Sales rose."], ["Sales rose."], ["Sales grew."]]
 
 
@@ -189,7 +189,7 @@ def replayed(folder: Path, endpoint: str, future: int) -> list[QuestionAsked]:
     for kind, rows, more in ("bars", bars, ("--time-is", "open")), ("series", series, ("--delay-ms", "1")):
         (folder / f"{kind}.csv").write_text("\n".join(rows))
         succeeds("import", kind, folder / f"{kind}.csv", "--instrument", "A/USD@x", "--into", folder / "a", *more)
-    later = {"text": f"The market is calm {future}.", "known_at": "2024-01-01T02:00:01"}
+    later = {"text": f"The market is calm {future}.", "known_at": "2024-01-01T02:00:01Z"}
     imported(folder / "a", {"text": PLAYBOOK}, later)
     question = '{{default}}\n{{vwap()}} {{series("pe")}}\n{{account}}\n{{votes}}'
     prices = {"usd_per_million_prompt_tokens": 1, "usd_per_million_reply_tokens": 1}

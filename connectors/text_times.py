@@ -1,0 +1,31 @@
+"""Reads the time of a single text, such as a document, by the rules that an import applies to a column of them."""
+
+import re
+from datetime import UTC, datetime
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.known_times import assumed_zone, known_from
+from quorum.schemas.zones import zone_of
+
+_DATE = re.compile(r"\d{4}-?\d\d-?\d\d")
+
+
+def text_known_at(written: str, zone: str = "") -> int | None:
+    """Return when a text with this ISO 8601 date or time is known, in ns; None if it is neither.
+
+    `zone` is that of a time without one, if the user has stated it. Raises ValueError if that zone is unknown.
+    """
+    rules = zone_of(zone or assumed_zone(is_text=True))
+    written = written.strip()
+    try:
+        at = datetime.fromisoformat(written)
+        whole = at.replace(microsecond=0)
+        if not at.tzinfo:
+            local_ns = int(whole.replace(tzinfo=UTC).timestamp()) * NS_PER_S
+            local_ns = known_from(local_ns, is_date=bool(_DATE.fullmatch(written)))
+
+            # When summer time ends, the clocks repeat an hour. Its second round is the later one.
+            whole = datetime.fromtimestamp(local_ns // NS_PER_S, UTC).replace(tzinfo=rules, fold=1)
+        return int(whole.timestamp()) * NS_PER_S + at.microsecond * 1_000
+    except ValueError, OverflowError:
+        return None

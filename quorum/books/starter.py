@@ -234,19 +234,18 @@ def shortened(path: Path, text: str) -> dict[Path, str]:
     return {path: before + reference + after, listed: about + dedent(instruments)}
 
 
-def check_new_book(path: Path, *, force: bool) -> None:
-    """Raise BookError if the file exists, unless `force` is on or the user agrees to lose it."""
-    if not force:
-        check_overwrite(path, loss_of_file(path), BookError)
+def check_new_book(path: Path) -> None:
+    """Raise BookError if the file exists, unless the user agrees to lose it."""
+    check_overwrite(path, loss_of_file(path), BookError)
 
 
-def write_book(files: Mapping[Path, str], *, force: bool) -> None:
+def write_book(files: Mapping[Path, str]) -> None:
     """Write the files of a book, and the JSON Schema beside them, unless the user has their own file of that name.
 
     Raises BookError if `check_new_book` does, or if a file cannot be written.
     """
     for path in files:
-        check_new_book(path, force=force)
+        check_new_book(path)
     book = next(iter(files))
     with FileAccess(book, "written", BookError):
         book.parent.mkdir(parents=True, exist_ok=True)

@@ -1,9 +1,11 @@
 """Decides whether a command may overwrite or remove what is at an output path. Every writer of results asks here.
 
 Quorum replaces on its own only what it has written, nobody has edited, and it can make again. Anything else takes the
-user's word: `--force`, or a yes at the terminal.
+user's word: `--force`, or a yes at the terminal. Some results replace nothing, whatever the word. Every refusal has the
+code `would_overwrite`.
 """
 
+import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -13,6 +15,10 @@ from pathlib import Path
 from quorum.files.atomic_writes import atomic_write
 from quorum.files.written import is_edited, is_written_for, remember
 from quorum.schemas.errors import ArchiveError, QuorumError
+
+WRITING = ".writing"
+"""Subfolder in which a result is written before it takes its place. What is left there is no loss."""
+_MOVE = "move it away"
 
 
 @dataclass
@@ -59,8 +65,32 @@ def check_overwrite(path: Path, loss: str, error: type[QuorumError] = ArchiveErr
     if word and word.ask and word.ask(f"{path} {loss}. Overwrite it?"):
         word.agreed.add(path)
         return
-    otherwise = f"overwrite it with {word.option}" if word else "move it away"
-    raise error(f"{path}: {loss}; choose another name, or {otherwise}")
+    raise _refusal(path, loss, error, f"overwrite it with {word.option}" if word else _MOVE)
+
+
+def check_new_folder(
+    folder: Path, error: type[QuorumError] = ArchiveError, *, besides: Collection[str] = (), lacks: str = ""
+) -> None:
+    """Raise `error` unless a folder is missing or empty, for a result that must not be mixed with other files.
+
+    `besides` are the names that may be in it. `lacks` names the earlier result that could have been replaced.
+    """
+    if not os.path.lexists(folder):
+        return
+    if not folder.is_dir():
+        raise _refusal(folder, "is not a folder", error)
+    if any(path.name not in (WRITING, *besides) for path in folder.iterdir()):
+        raise _refusal(folder, f"contains files, but no {lacks}" if lacks else "is not empty", error)
+
+
+def check_new_file(path: Path, error: type[QuorumError] = ArchiveError) -> None:
+    """Raise `error` if anything is at a path, for a file that replaces none."""
+    if os.path.lexists(path):
+        raise _refusal(path, "already exists", error)
+
+
+def _refusal(path: Path, loss: str, error: type[QuorumError], otherwise: str = _MOVE) -> QuorumError:
+    return error(f"{path}: {loss}; choose another name, or {otherwise}", code="would_overwrite", path=str(path))
 
 
 def loss_of_file(path: Path, *, content: bytes | None = None, recipe: str = "") -> str:

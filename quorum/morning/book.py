@@ -22,6 +22,7 @@ from quorum.books.starter import HORIZON_MIN, ticker_yaml, with_sections, write_
 from quorum.connectors.sources.edgar import IDENTITY, Edgar
 from quorum.connectors.sources.service import hurried, time_at
 from quorum.connectors.voters import VOTERS
+from quorum.files.overwriting import check_new_folder, overwriting
 from quorum.importers.downloads.ticker import WARM_UP_NS, DownloadedPrices, Ticker, dollar_rate, parse_ticker
 from quorum.importers.downloads.watchlist import book_entry, news_sources
 from quorum.morning.downloads import AskDownloads
@@ -231,8 +232,11 @@ class AskFolder:
             } | changed
             text = self._new_text() if self.is_new else with_sections(self.file.read_text("utf-8"), changed)
             parse_settings(parse_written(text), self.file)
-            with claiming([self.file] if self.is_new else []):  # a budget that the user adds is then their consent
-                write_book({self.file: text}, force=True)
+            with (
+                claiming([self.file] if self.is_new else []),  # a budget that the user adds is then their consent
+                overwriting(force=True),  # `_check_is_ours` has passed
+            ):
+                write_book({self.file: text})
 
     def _all_sections(self) -> dict[str, Any]:
         if self._instruments == self._saved:
@@ -290,11 +294,8 @@ def _listed(instruments: Iterable[str], ticker: Ticker) -> str:
 
 def _check_is_ours(folder: Path, written: dict[str, Any]) -> None:
     """Raise BookError if a folder has other files or another kind of book, which a run's files would be mixed with."""
-    if folder.exists() and not folder.is_dir():
-        raise BookError(f"{folder}: is not a folder; name another with --folder")
-    others = folder.is_dir() and any(path.name != ARCHIVE for path in folder.iterdir())
-    if others and not is_in_ask_folder(written):
-        raise BookError(f"{folder}: has files, but no {BOOK_FILE} of `quorum ask`; name a new folder with --folder")
+    if not is_in_ask_folder(written):
+        check_new_folder(folder, BookError, besides=(ARCHIVE,), lacks=f"{BOOK_FILE} of `quorum ask`")
     if not isinstance(written.get("instruments", []), list):
         raise BookError(f"{folder / BOOK_FILE}: `quorum ask` adds to `instruments`, so list them in this file")
 

@@ -1,14 +1,14 @@
 """Exports questions, answers and outcomes as a dataset for fine-tuning: one line per question, split by time.
 
 Training ends a full horizon before validation begins, so that no training outcome depends on prices of the validation
-period (Lopez de Prado 2018, Advances in Financial Machine Learning, ch. 7: purging). See docs/training.md.
+period. See `purging` and docs/training.md.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from hashlib import sha256
-from math import ceil
+from itertools import compress
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
@@ -17,7 +17,9 @@ import msgspec
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.mask import BASE, masked_close, scaled
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
-from quorum.runs.atomic_folder import NewFolder, check_new
+from quorum.files.overwriting import check_new_folder
+from quorum.reports.purging import purged_split, start_of_newest
+from quorum.runs.atomic_folder import NewFolder
 from quorum.runs.log import JOURNAL, log_sha256_of
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
@@ -136,14 +138,16 @@ def split(examples: Sequence[DatasetExample], share: float, at: int | None = Non
     Raises ArchiveError if one side would be empty. A share of 0 makes no validation set.
     """
     ordered = sorted(examples, key=lambda example: (example.asked_at, example.request.id))
+    times = [example.asked_at for example in ordered]
     gap = max((example.until - example.asked_at for example in ordered), default=0)
+    at = start_of_newest(times, share) if at is None else at
     if at is None:
-        count = ceil(len(ordered) * share)
-        if not count:
-            return DatasetSplit(ordered, [], 0, 0, gap)
-        at = ordered[-count].asked_at
-    train = [example for example in ordered if example.asked_at + gap < at]
-    validation = [example for example in ordered if example.asked_at >= at]
+        return DatasetSplit(ordered, [], 0, 0, gap)
+
+    # Every example gets the longest horizon. Even a HOLD tells an outcome, if it was chosen over a wrong answer.
+    periods = purged_split(times, [time + gap for time in times], [at])
+    train = list(compress(ordered, periods == 0))
+    validation = list(compress(ordered, periods == 1))
     if not train or not validation:
         side = "validate on" if train else "train on"
         raise ArchiveError(
@@ -244,7 +248,7 @@ def export(
     and `model` selects one model unless it is empty. Raises ArchiveError, and writes nothing, if there is nothing to
     export.
     """
-    check_new(out)
+    check_new_folder(out)
     examples = [example for example in read_examples(runs, model) if only == "all" or example.label == "correct"]
     if not examples:
         raise ArchiveError("no answer in the runs turned out correct, so there is nothing to export; use --only all")

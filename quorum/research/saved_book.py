@@ -13,6 +13,7 @@ from quorum.books.files import load_book, written_settings
 from quorum.books.starter import write_book
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display.formats import iso
+from quorum.files.overwriting import check_new_folder
 from quorum.replay.difference.rerun import same_sources
 from quorum.replay.settings import Sources
 from quorum.reports.pages.compare import Finished
@@ -22,7 +23,7 @@ from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, FileAccess
-from quorum.strategies.host.loading import has_run, is_function
+from quorum.strategies.host.loading import is_function
 from quorum.strategies.library import built_in_name
 from quorum.user_code.code import read_code
 from quorum.user_code.consent import claiming, gets_keys
@@ -34,7 +35,7 @@ DATA = "data"
 
 
 def save_book(run: Finished, function_file: str, folder: Path) -> Path:
-    """Write a run's book into a new folder, check that it repeats the run, and return the book's file.
+    """Write a run's book into a new or empty folder, check that it repeats the run, and return the book's file.
 
     `function_file` is the text that stands for a strategy that was a function. Raises QuorumError, and leaves nothing.
     """
@@ -42,9 +43,9 @@ def save_book(run: Finished, function_file: str, folder: Path) -> Path:
     is_in_bucket = replayed is not None and replayed.archive.startswith(S3_PREFIX)
     sources = same_sources(run, place_of(replayed.archive) if replayed and is_in_bucket else None)
     with FileAccess(folder, "written", BookError):
-        if folder.exists():
-            raise BookError(f"{folder}: already exists; name a new folder for the book")
-        folder.mkdir(parents=True)
+        check_new_folder(folder, BookError)
+        was_there = folder.exists()
+        folder.mkdir(parents=True, exist_ok=True)
     files = [
         STRATEGY if is_function(code) else Path(code.file).name for code in run.book.code if not built_in_name(code)
     ]
@@ -53,14 +54,25 @@ def save_book(run: Finished, function_file: str, folder: Path) -> Path:
             book = _with_files(run.book, function_file, folder)
             period = replace(book.replay, start=_time(sources.start_ns), end=_time(sources.end_ns))
             book = replace(book, archive=_archive(sources, folder), replay=period)
-            write_book({folder / BOOK: settings_yaml(settings_of(book, folder))}, force=False)
+            write_book({folder / BOOK: settings_yaml(settings_of(book, folder))})
             if limits_in(written_settings(folder / BOOK)):  # the run may be a stranger's
                 note_copied_budget(folder / BOOK)
             _check_repeats(run, sources, folder / BOOK)
     except BaseException:
-        rmtree(folder)
+        _undo(folder, was_there=was_there)
         raise
     return folder / BOOK
+
+
+def _undo(folder: Path, *, was_there: bool) -> None:
+    """Remove what was written. A folder that the user has made stays, since it may be their working folder."""
+    for path in folder.iterdir():
+        if path.is_dir():
+            rmtree(path)
+        else:
+            path.unlink()
+    if not was_there:
+        folder.rmdir()
 
 
 def _with_files(book: Book, function_file: str, folder: Path) -> Book:
@@ -77,9 +89,11 @@ def _with_files(book: Book, function_file: str, folder: Path) -> Book:
 def _copy(code: Code, folder: Path) -> None:
     if code.files:
         raise BookError(f"{code.file} loads a model's files; name it where it is, with `quorum new BOOK.yaml --rule`")
-    if not (has_run(code) and gets_keys(code)):  # the copy is trusted, and the run may be a stranger's
+    if not gets_keys(code):  # the copy is trusted, and the run may be a stranger's
         raise BookError(
-            f"{code.file} has not run here as trusted code; backtest your own copy of it, and save that run"
+            f"{code.file} is not trusted here; read that version of the file, then run `{code.trust_command}`",
+            code="untrusted_code",
+            file=code.file,
         )
     (folder / Path(code.file).name).write_bytes(code.source.encode())
 

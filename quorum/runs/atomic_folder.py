@@ -14,12 +14,11 @@ from types import TracebackType
 from typing import BinaryIO, Self, TypeGuard
 
 from quorum.files.locks import lock_file
-from quorum.files.overwriting import check_overwrite, loss_of_edits
+from quorum.files.overwriting import WRITING, check_overwrite, loss_of_edits
 from quorum.files.untrusted_paths import check_plain, is_inside
 from quorum.files.written import forget, remember
 from quorum.schemas.errors import ArchiveError, QuorumError
 
-WRITING = ".writing"
 PARTIAL = "partial"
 """Subfolder for an unfinished result that must not replace the earlier result in its folder."""
 
@@ -200,9 +199,3 @@ def other_files(out: Path, names: Collection[str]) -> list[str]:
                 yield place.as_posix()
 
     return list(below(out)) if out.is_dir() else []
-
-
-def check_new(out: Path) -> None:
-    """Raise ArchiveError unless a folder is new or empty. For results that never replace others."""
-    if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
-        raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")

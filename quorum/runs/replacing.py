@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.files.overwriting import check_overwrite, is_named, loss_of_edits
-from quorum.runs.atomic_folder import PARTIAL, WRITING, NewFolder, is_failed_write
+from quorum.files.overwriting import check_new_folder, check_overwrite, is_named, loss_of_edits
+from quorum.runs.atomic_folder import PARTIAL, NewFolder, is_failed_write
 from quorum.runs.cassette import is_cassette
 from quorum.runs.label import LABEL, Label
 from quorum.runs.log import JOURNAL, SUMS
@@ -85,8 +85,8 @@ def new_export(out: Path) -> Iterator[Path]:
 
 
 def _check_is_run(out: Path) -> None:
-    if out.is_dir() and not (out / BOOK).is_file() and any(path.name != WRITING for path in out.iterdir()):
-        raise ArchiveError(f"{out}: contains files, but no run (there is no {BOOK}); choose another folder")
+    if out.is_dir() and not (out / BOOK).is_file():
+        check_new_folder(out, lacks=f"run (there is no {BOOK})")
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load, is_function, load_file
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.library import built_in_name
-from quorum.user_code.trust import has_run_from_own_folder, is_trusted, may_run_live
+from quorum.user_code.trust import is_own_code, may_run_live
 
 BAR_BYTES = 80
 """Most that a saved bar takes."""
@@ -36,7 +36,7 @@ class UntrustedError(BookError):
 
 def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
     """Raise UntrustedError unless code is a built-in strategy, is trusted, is the user's own, or is among `named`."""
-    if not (code in named or built_in_name(code) or is_trusted(code) or has_run_from_own_folder(code)):
+    if not (code in named or built_in_name(code) or is_own_code(code)):
         raise UntrustedError(code)
 
 

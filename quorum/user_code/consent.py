@@ -16,7 +16,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.user_code.code import read_code
 from quorum.user_code.trust import (
-    has_run_from_own_folder,
+    is_own_code,
     is_own_file,
     is_own_folder,
     is_shared_folder,
@@ -75,7 +75,7 @@ def vouch_for(code: Code) -> Code:
 
 def gets_keys(code: Code) -> bool:
     """Return whether code may see the user's keys."""
-    return code in _vouched or is_trusted(code) or has_run_from_own_folder(code)
+    return code in _vouched or is_own_code(code)
 
 
 def guard_keys(code: Code) -> None:

@@ -48,17 +48,25 @@ def is_trusted(code: Code) -> bool:
     return _is_recorded(code, trust_folder())
 
 
+def is_own_code(code: Code) -> bool:
+    """Return whether code without a path, as from a run or a log, counts as the user's own.
+
+    It does if they have trusted this exact text, or if the text has run from a file or folder that they still trust.
+    """
+    return is_trusted(code) or _has_run_from_own_folder(code)
+
+
 def remember_run(code: Code, origin: Path) -> None:
     """Note that this source code has been read from the user's own file or folder `origin`, in order to run it.
 
     A failure is ignored: the code can still run now, and a later what-if says how to trust it.
     """
-    if not has_run_from_own_folder(code):
+    if not _has_run_from_own_folder(code):
         with suppress(BookError), _recording(code, trust_folder() / HAS_RUN):
             (trust_folder() / HAS_RUN / code.sha256).write_bytes(os.fsencode(origin.resolve()))
 
 
-def has_run_from_own_folder(code: Code) -> bool:
+def _has_run_from_own_folder(code: Code) -> bool:
     """Return whether this exact source code has run from a file or folder that the user still trusts.
 
     That is never enough for code that loads a trained model, because a stranger's run could name other files for it.

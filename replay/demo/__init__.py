@@ -6,7 +6,7 @@ The answers are never edited. `make demo-answers` records them again, which any 
 from pathlib import Path
 
 from quorum.books.starter import write_book
-from quorum.files.overwriting import check_overwrite, loss_of_file
+from quorum.files.overwriting import check_overwrite, loss_of_file, overwriting
 from quorum.files.written import remember
 from quorum.importers.files.run import import_files
 from quorum.importers.files.settings import ImportSettings
@@ -28,7 +28,8 @@ def write_demo(folder: Path) -> Path:
         check_overwrite(folder, _loss_in(folder, files))
 
     book = folder / BOOK
-    write_book({book: files[book].decode()}, force=True)
+    with overwriting(force=True):  # the whole folder has passed
+        write_book({book: files[book].decode()})
     with FileAccess(folder, "written"):
         (folder / CASSETTE).mkdir(exist_ok=True)
         for path, content in files.items():

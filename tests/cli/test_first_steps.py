@@ -5,8 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from quorum.research.run import Run
+from quorum.schemas.errors import BookError
+from quorum.strategies.host import loading
+from quorum.user_code import consent
 from tests.support.architecture.tree import ROOT
 from tests.support.cli.commands import quorum, refusal
+from tests.support.error_codes import raises_code
 
 RULE = """from quorum import FLAT, LONG, rule
 from quorum.indicators import rsi
@@ -38,6 +43,21 @@ def test_code_that_has_run_from_a_trusted_file_is_trusted_until_the_file_is_not(
     assert quorum(*WHAT_IF).code == 0
     shutil.rmtree(tmp_path / "trust" / "files")
     assert "is not trusted" in refusal(*WHAT_IF)
+
+
+def test_a_run_of_own_code_is_saved_as_a_book_wherever_a_what_if_may_run_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert quorum(*REPLAY).code == 0
+
+    # A new process knows the code only from the user's records.
+    monkeypatch.setattr(loading, "_LOADED", set())
+    monkeypatch.setattr(consent, "_vouched", set())
+    with monkeypatch.context() as stranger:
+        stranger.setenv("QUORUM_TRUST_DIR", str(tmp_path / "other"))
+        with raises_code(BookError, "untrusted_code", file="rsi.py"):
+            Run("runs/rsi").save_book("saved")
+    assert Run("runs/rsi").save_book("saved").with_name("rsi.py").read_text() == RULE
 
 
 def test_code_that_has_run_from_another_folder_is_not_trusted() -> None:

@@ -7,6 +7,7 @@ from types import ModuleType
 import pytest
 
 import quorum
+from tests.support.error_codes import raises_code
 from tests.support.research.daily_bars import walk
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
@@ -113,7 +114,7 @@ def test_parameters_and_comments_are_kept(notebook, tmp_path):
     book = run.save_book(tmp_path / "saved").read_text()
     assert "fast: 9" in book
     assert "# long only" in (tmp_path / "saved/strategy.py").read_text()
-    with pytest.raises(quorum.QuorumError, match="already exists"):
+    with raises_code(quorum.QuorumError, "would_overwrite"):
         run.save_book(tmp_path / "saved")
     assert (tmp_path / "saved/book.yaml").read_text() == book
 

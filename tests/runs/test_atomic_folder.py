@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from quorum.books.files import load_book
+from quorum.files.overwriting import WRITING
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
-from quorum.runs.atomic_folder import WRITING, NewFolder, other_files
+from quorum.runs.atomic_folder import NewFolder, other_files
 from quorum.schemas.errors import ArchiveError
 from tests.support.cli.commands import SESSION
 

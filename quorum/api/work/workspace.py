@@ -30,7 +30,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.user_code.code import read_code
-from quorum.user_code.trust import has_run_from_own_folder, is_trusted
+from quorum.user_code.trust import is_own_code
 
 UPLOADS = "uploads"
 ARCHIVES = "archives"
@@ -98,7 +98,7 @@ class Workspace:
         for name in self._listed("*.py"):
             with suppress(BookError):
                 code = read_code(self.root / name)
-                if is_trusted(code) or has_run_from_own_folder(code):
+                if is_own_code(code):
                     found[name] = code
         return found
 

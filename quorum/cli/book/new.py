@@ -10,7 +10,7 @@ import typer
 
 from quorum.cli.book.trusting import owning_book, trusting
 from quorum.cli.options import MODEL_FORMS, Overrides, ignore_options, refuse_options
-from quorum.cli.overwriting import users_word
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
@@ -99,7 +99,7 @@ def new(
     full: Annotated[
         bool, typer.Option("--full", help="Write out every setting, with its default and a comment.")
     ] = False,
-    force: Annotated[bool, typer.Option("--force", help="Overwrite an existing file.")] = False,
+    force: Force = False,
 ) -> None:
     """Write a starter book: the YAML file that describes what to trade and how.
 
@@ -182,16 +182,16 @@ def new(
         if model:
             refuse_options(ctx, "--ticker with --model", "mode", "rule", "overrides")
             ignore_options(ctx, "--ticker with --model", "full")
-            write_ticker_book(book, name, request, force=force)
+            write_ticker_book(book, name, request)
             return
         ignore_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
-        archive, instrument = download_only_prices(book, name, request, force=force)
+        archive, instrument = download_only_prices(book, name, request)
     else:
         refuse_options(ctx, "a book without --ticker", "model", "end")
         ignore_options(ctx, "a book without --ticker", "news", "called")
     if like:
         refuse_options(ctx, "--like", "instrument", "mode", "rule", "archive")
-        _write_like(ctx, book, name, like, overrides or [], force=force)
+        _write_like(ctx, book, name, like, overrides or [])
         return
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [], str(assignments(overrides or []).get("currency", "")))
@@ -199,10 +199,10 @@ def new(
     built = build_book(parse_yaml(write()), book, is_sample=True) if rule else None
     text = write(has_portfolio=bool(built and built.has_portfolio))
     if overrides:
-        _write_changed(book, parse_yaml(text), overrides, force=force)
+        _write_changed(book, parse_yaml(text), overrides)
         return
     files = {book: text} if full else shortened(book, text)
-    write_book(files, force=force)
+    write_book(files)
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
@@ -222,20 +222,20 @@ def _write_successor(ctx: typer.Context, book: Path, name: str, choice: Choice) 
     require_installed("live", {})
     from quorum.cli.book.successor import write_successor
 
-    write_successor(book, name, Path(given["start"]), choice, given["overrides"] or [], force=given["force"])
+    write_successor(book, name, Path(given["start"]), choice, given["overrides"] or [])
 
 
-def _write_like(ctx: typer.Context, book: Path, name: str, like: Path, overrides: list[str], *, force: bool) -> None:
+def _write_like(ctx: typer.Context, book: Path, name: str, like: Path, overrides: list[str]) -> None:
     from quorum.books.copying import copied, require_data, settings_like
     from quorum.books.overrides import assignments
 
     ignore_options(ctx, "--like", "full")
     if like.is_dir() and "archive" not in assignments(overrides):
         require_data(like)
-    _write_changed(book, copied(settings_like(like, book.parent), name), overrides, force=force)
+    _write_changed(book, copied(settings_like(like, book.parent), name), overrides)
 
 
-def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, force: bool) -> None:
+def _write_changed(book: Path, data: dict[str, Any], overrides: list[str]) -> None:
     from quorum.books.copying import settings_yaml
     from quorum.books.files import build_book
     from quorum.books.overrides import assignments
@@ -245,7 +245,7 @@ def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, fo
 
     data = with_values(data, assignments(overrides))
     written = without_dropped(data, build_book(data, book))
-    write_book({book: settings_yaml(written)}, force=force)
+    write_book({book: settings_yaml(written)})
     say(book)
 
 

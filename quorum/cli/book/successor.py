@@ -17,23 +17,21 @@ from quorum.schemas.book.real_money import unstated_settings
 from quorum.schemas.errors import BookError, FileAccess
 
 
-def write_successor(
-    file: Path, name: str, folder: Path, choice: Choice, overrides: Sequence[str], *, force: bool
-) -> None:
+def write_successor(file: Path, name: str, folder: Path, choice: Choice, overrides: Sequence[str]) -> None:
     """Write the book, and say what it trades and how to start it. Raises QuorumError, and then writes no book."""
-    check_new_book(file, force=force)
+    check_new_book(file)
     with FileAccess(file, "written", BookError):
         file.parent.mkdir(parents=True, exist_ok=True)  # the paths in the book lead through it
 
     def download(tickers: list[str]) -> tuple[str, list[str]]:
-        archive, instruments = download_only_prices(file, name, TickerOptions(tickers, "", (), (), "", ""), force=True)
+        archive, instruments = download_only_prices(file, name, TickerOptions(tickers, "", (), (), "", ""))
         return Path(archive).relative_to(file.parent).as_posix(), instruments
 
     settings, remarks = successor_of(folder, file, name, choice, time.time_ns(), download)
     paper = shlex.join(["quorum", "paper", str(file)])
     text = successor_yaml(with_values(settings, assignments(overrides)), [f"Run it: {paper}"])
     book = build_book(parse_written(text), file)
-    write_book({file: text}, force=True)
+    write_book({file: text})
 
     say(file, f"  {strategy_summary(book)}")
     if rivals := [each.model for each in book.rollout.candidates]:

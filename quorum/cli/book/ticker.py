@@ -43,13 +43,13 @@ class TickerOptions(NamedTuple):
     end: str
 
 
-def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: bool) -> None:
+def write_ticker_book(file: Path, name: str, request: TickerOptions) -> None:
     """Download the tickers' prices, news and statements into `archives/NAME` beside `file`, and write a book for them.
 
     If a source of news fails, the book is still written, and says which days are missing. Otherwise this raises
     QuorumError, and writes no book.
     """
-    check_new_book(file, force=force)
+    check_new_book(file)
     tickers = _tickers(request)
     if request.called and len(tickers) > 1:
         raise BookError("--name is for a single --ticker; leave it out, and change the names in the book if need be")
@@ -85,7 +85,7 @@ def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: b
     text = ticker_yaml(file, settings, fitted, download.gaps)
     book = build_book(parse_yaml(text), file, is_sample=True)
     open_archive(download.archive, book, *span)  # the period may have no prices
-    write_book({file: text}, force=force)
+    write_book({file: text})
 
     print_table((), download.report, f"{called}, {_day(span[0])} to {_day(span[1])}")
     warn(*download.problems)
@@ -94,9 +94,9 @@ def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: b
     say(file, f"Next: {shlex.join(['quorum', 'replay', str(file)])}   (it shows the price before any model is asked)")
 
 
-def download_only_prices(file: Path, name: str, request: TickerOptions, *, force: bool) -> tuple[str, list[str]]:
+def download_only_prices(file: Path, name: str, request: TickerOptions) -> tuple[str, list[str]]:
     """Download daily prices into archives/NAME beside the file, and return that archive and its instruments."""
-    check_new_book(file, force=force)
+    check_new_book(file)
     tickers = _tickers(request)
     span = _span(request.start, request.end, PRICES_ONLY_NS)
     archive = file.parent / "archives" / name

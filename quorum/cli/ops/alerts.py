@@ -67,9 +67,9 @@ def _pair(path: Path) -> None:
     """Write a routes file for the user who sends the bot a code that only this terminal shows."""
     from quorum.connectors.alerts.routes import TELEGRAM_ENV
     from quorum.connectors.alerts.telegram_bot import TelegramBot
+    from quorum.files.overwriting import check_new_file
 
-    if path.exists():
-        raise QuorumError(f"{path} exists; name a new file, and copy its channel and routes from there")
+    check_new_file(path, QuorumError)
     bot = TelegramBot(TELEGRAM_ENV)
     code = secrets.token_hex(5)
     until = time.monotonic() + PAIR_S

@@ -58,6 +58,7 @@ def certify(
     from quorum.books.files import inspect_book
     from quorum.connectors.venues.adapter_choice import instruments_at, open_venue
     from quorum.connectors.venues.credentials import credentials_of
+    from quorum.files.overwriting import check_new_file
     from quorum.streams.workers.executor.live_executor import require_safe
     from quorum.testkit.certify import Checklist, Recorded
 
@@ -68,8 +69,7 @@ def certify(
     first = tuple(instruments_at(book, name)[:1])
     if not account.testnet:
         fail(f"accounts.{name} is a real account; set `testnet: true` there, and use the testnet's keys")
-    if out.exists():
-        fail(f"{out} exists; remove it, or name another file with --out")
+    check_new_file(out)
     opened = open_venue(structs.replace(book, instruments=first), name, credentials_of(account), url, time.time_ns)
     with closing(opened), gzip.open(out, "xb") as file:
         file.write(json.encode({"exchange": account.exchange, "instruments": first}))

@@ -66,6 +66,8 @@ class Shortfalls:
         self._scaled = Counter[str]()
         self._waited = self._unheld = 0
         self._weights: dict[str, float] = {}
+        self._unfilled = set[str]()
+        """Instruments that have had no position on the side of their weight since the last rebalance."""
         self._has_waited = False
         self._cut_by = set[str]()
 
@@ -80,6 +82,8 @@ class Shortfalls:
             if not before or abs(event.quantity) > before:
                 self._filling[event.instrument] = event.order
             self._size[event.instrument] = abs(event.quantity)
+            if float(event.quantity) * self._weights.get(event.instrument, 0.0) > 0:
+                self._unfilled.discard(event.instrument)
 
     def on_order_expired(self, event: OrderExpired) -> None:
         self._expired.add(event.key, event.observed_at)
@@ -102,8 +106,10 @@ class Shortfalls:
             self._not_shorted.add(event.instrument, event.observed_at)
 
     def on_weights_wanted(self, event: WeightsWanted) -> None:
-        self._unheld += len(self._weights.keys() - event.held.keys())
+        # A position that a stop or another exit has closed since was no failed order.
+        self._unheld += len(self._unfilled - event.held.keys())
         self._weights = event.weights
+        self._unfilled = {name for name, weight in event.weights.items() if weight * event.held.get(name, 0.0) <= 0}
         self._has_waited = False
         self._cut_by = set()
 
@@ -265,7 +271,7 @@ class Shortfalls:
         if self._unheld:
             yield Caveat.of(
                 "unfilled",
-                "Weights that had no position at the next rebalance: {count:,}. They were less than a lot, refused,"
+                "Weights that had got no position by the next rebalance: {count:,}. They were less than a lot, refused,"
                 + " voted down," * bool(book.analysts.models)
                 + " not filled yet or not listed",
                 "see weights.csv and `quorum why RUN --at TIME`",

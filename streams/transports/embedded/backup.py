@@ -6,6 +6,7 @@ from pathlib import Path
 
 from quorum.files.atomic_writes import atomic_write, sync
 from quorum.files.locks import lock_file
+from quorum.files.overwriting import check_new_folder
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.streams.transports.embedded.database import FILE
 from quorum.streams.transports.embedded.parquet_tier import ArchivedFile, Lake
@@ -28,8 +29,8 @@ def back_up(store: SqliteStore, destination: Path) -> None:
 
         # An interrupted backup may have left an empty id. A lock file shows that a book has run in the folder.
         is_earlier_backup = source_path.is_file() and source_path.read_bytes() in (log_id, b"")
-        if (destination / LOCK).exists() or (any(destination.iterdir()) and not is_earlier_backup):
-            raise QuorumError(f"{destination} is neither empty nor a backup of this log; choose another folder")
+        if (destination / LOCK).exists() or not is_earlier_backup:
+            check_new_folder(destination, QuorumError, lacks="unused backup of this log")
 
         with source_path.open("ab", buffering=0) as source_file:
             lock_file(source_file, wait=True)  # one backup into this folder at a time

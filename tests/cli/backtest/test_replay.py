@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.cli.live_connection import NOT_CLOSED, NOT_TAKEN, NOT_YET
-from quorum.runs.atomic_folder import WRITING
+from quorum.files.overwriting import WRITING
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas import errors
 from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal

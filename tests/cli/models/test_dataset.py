@@ -44,5 +44,5 @@ def test_rejects_a_bad_run_split_or_model_in_one_sentence(
 
 def test_export_never_writes_to_a_nonempty_folder(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("mine")
-    assert "is not empty; choose another folder" in refusal("models", "dataset", SESSION, "--out", tmp_path)
+    assert "is not empty" in refusal("models", "dataset", SESSION, "--out", tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["mine"]

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from quorum.books.fitting import Fitted
 from quorum.books.starter import book_yaml, write_book
+from quorum.files.overwriting import overwriting
 from quorum.replay.synthetic import Scenario, write_archive
 from tests.support.cli.commands import quorum
 
@@ -17,7 +18,8 @@ def synthetic_run(out: Path, scenario: Scenario) -> Path:
     """Write an archive and the book `demo` into a folder, replay it, and return the folder of the run."""
     book = out / "book.yaml"
     write_archive(out / "archive", scenario)
-    write_book({book: _book_yaml(book, scenario.bar_min)}, force=True)
+    with overwriting(force=True):
+        write_book({book: _book_yaml(book, scenario.bar_min)})
     result = quorum("replay", book, "--out", out / "run")
     assert result.code == 0, result
     return out / "run"

@@ -14,6 +14,7 @@ import numpy as np
 from quorum.archive.reader.archive import Archive
 from quorum.market.frame import Floats
 from quorum.reports.confidence_intervals import effective_size, wilson
+from quorum.reports.purging import purged_split
 from quorum.research.feature_table import FEATURES, FeatureRows
 from quorum.research.learning.card import Measurement
 from quorum.schemas.errors import ArchiveError
@@ -101,7 +102,7 @@ def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[WalkForw
     firsts = np.linspace(count // 2, count, folds, endpoint=False, dtype=int)
     starts = [*examples.at[firsts], examples.known_at.max() + 1]
     for since, until in zip(starts, [*starts[1:], np.inf], strict=True):
-        known = examples.known_at < since
+        known = purged_split(examples.at, examples.known_at, [since]) == 0
         rows = slice(*examples.at.searchsorted([since, until]))
         model = _fit(examples, known, seed)
         predicted = np.asarray(model.predict(examples.features[rows])) if rows.stop > rows.start else np.empty(0)

@@ -10,6 +10,7 @@ from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display import formats
+from quorum.files.overwriting import check_new_folder
 from quorum.files.untrusted_paths import file_sha256
 from quorum.market.frame import Frame
 from quorum.research.learning.data.concepts import concept_examples
@@ -17,7 +18,6 @@ from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, Tra
 from quorum.research.learning.data.headlines import headline_examples
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
-from quorum.runs.atomic_folder import check_new
 from quorum.runs.log import log_sha256_of
 from quorum.runs.replay_inputs import Replayed, local_places
 from quorum.runs.rundir import RunDir
@@ -45,7 +45,7 @@ class Recipe(NamedTuple):
 
 def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = lambda: None) -> ExamplesManifest:
     """Write a new folder of examples. Raises ArchiveError, and writes nothing, if a split would be empty."""
-    check_new(out)
+    check_new_folder(out)
     runs = [_with_full_log(root) for root in recipe.runs]
     recipe = recipe._replace(horizon_ms=recipe.horizon_ms or _horizon_ms([run.book() for run in runs]))
     found: list[TrainingExample | None] = []

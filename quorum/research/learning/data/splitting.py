@@ -1,7 +1,6 @@
 """Splits examples so that nothing in a later split can be learned from an earlier one.
 
-Examples with a time are split by it. One whose answer was known only after the next split began is purged (Lopez de
-Prado 2018, Advances in Financial Machine Learning, ch. 7). Where two splits share a prompt or a similar text, the
+Examples with a time are split by it, as `reports.purging` says. Where two splits share a prompt or a similar text, the
 earlier split loses its example, so that the test is never thinned by what was trained.
 """
 
@@ -13,6 +12,7 @@ import numpy as np
 from quorum.agents.text.similarity import DIMENSIONS, wording_vector
 from quorum.connectors.voters.finance.features import tokens
 from quorum.market.frame import Floats
+from quorum.reports.purging import PURGED, purged_split, start_of_newest
 from quorum.research.learning.data.examples import SPLITS, Split, TrainingExample
 from quorum.research.learning.data.headlines import split_of
 
@@ -26,7 +26,7 @@ def default_starts(examples: Iterable[TrainingExample]) -> tuple[int, int]:
     examples; 0 if none.
     """
     times = sorted(example.at for example in examples if example.at)
-    return (times[len(times) * 8 // 10], times[len(times) * 9 // 10]) if times else (0, 0)
+    return start_of_newest(times, 0.2) or 0, start_of_newest(times, 0.1) or 0
 
 
 def split_examples(
@@ -39,17 +39,18 @@ def split_examples(
     """
     splits: dict[Split, list[TrainingExample]] = {split: [] for split in SPLITS}
     dropped: Counter[str] = Counter()
-    for example in sorted(examples, key=lambda each: each.at):
+    ordered = sorted(examples, key=lambda example: example.at)
+    starts = [min(validation_from, test_from), test_from]
+    periods = purged_split([example.at for example in ordered], [example.until for example in ordered], starts)
+    for example, period in zip(ordered, periods.tolist(), strict=True):
         if not example.prompt:
             dropped["nothing to read"] += 1
         elif not example.at:
             splits[split_of(example.texts[0])].append(example)
-        elif example.at >= test_from:
-            splits["test"].append(example)
-        elif example.until >= (validation_from if example.at < validation_from else test_from):
+        elif period == PURGED:
             dropped["outcome reaches into the next split"] += 1
         else:
-            splits["train" if example.at < validation_from else "validation"].append(example)
+            splits[SPLITS[period]].append(example)
     later_prompts: set[str] = set()
     later_texts: list[str] = []
     for split in reversed(SPLITS):

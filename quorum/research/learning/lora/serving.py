@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from quorum.connectors.extras import not_installed
 from quorum.files.atomic_writes import atomic_write
+from quorum.files.overwriting import check_new_folder
 from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card, write_card
-from quorum.runs.atomic_folder import NewFolder, check_new
+from quorum.runs.atomic_folder import NewFolder
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
 from quorum.user_code.weights import copy_marked, read_weights
@@ -96,7 +97,7 @@ def quantize(model: Path, out: Path, quantization: Quantization) -> Card:
     card = read_card(model)
     if not (model / MERGED).is_dir():
         raise ArchiveError(f"{model}: has no folder {MERGED}; name the folder that `quorum models train lora` wrote")
-    check_new(out)
+    check_new_folder(out)
     with NewFolder(out, (GGUF, MODELFILE, CARD)) as new:
         sha256 = write_served(model / MERGED, new.path, quantization, read_weights(model / card.file).trained)
         card = replace(card, sha256=sha256, settings=card.settings | {"quantization": quantization}, metrics={})

@@ -13,6 +13,7 @@ import torch
 from quorum.connectors.models.own.short_prompt import FORM
 from quorum.files.atomic_writes import atomic_write
 from quorum.files.locks import lock_file
+from quorum.files.overwriting import check_new_folder
 from quorum.reports.pages.figures import Line, LineChart
 from quorum.reports.pages.run_report import write_page
 from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
@@ -28,7 +29,6 @@ from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.rehearsal import check_description, rehearse
 from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, write_served
 from quorum.research.learning.lora.settings import CurvePoint, Hardware, LoraSettings, best_of
-from quorum.runs.atomic_folder import check_new
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
 
@@ -154,7 +154,7 @@ def _check_unfinished(out: Path) -> None:
     if (out / CARD).exists():
         raise ArchiveError(f"{out}: contains a finished model; choose another folder")
     if not (out / PLAN).exists():
-        check_new(out)
+        check_new_folder(out)
 
 
 @contextmanager

@@ -262,7 +262,7 @@ def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, 
         again.audit(tmp_path / "run")
     assert not lost.exists()
     for taken in (restored.where, tmp_path / "run", out):
-        assert "neither empty nor a backup" in quorum("books", "backup", BOOK.name, "--out", taken).err
+        assert "no unused backup" in quorum("books", "backup", BOOK.name, "--out", taken).err
 
 
 @pytest.mark.slow

@@ -271,7 +271,7 @@ class Shortfalls:
         if self._unheld:
             yield Caveat.of(
                 "unfilled",
-                "Weights that had got no position by the next rebalance: {count:,}. They were less than a lot, refused,"
+                "Weights that got no position before the next rebalance: {count:,}. They were less than a lot, refused,"
                 + " voted down," * bool(book.analysts.models)
                 + " not filled yet or not listed",
                 "see weights.csv and `quorum why RUN --at TIME`",

@@ -5,9 +5,7 @@ without a value is None, never NaN or infinity. Run as a module, this prints the
 """
 
 import sys
-from array import array
 from collections.abc import Callable, Sequence
-from itertools import groupby
 from math import fsum, isfinite, nan, sqrt
 from typing import Any, NamedTuple
 
@@ -120,15 +118,18 @@ def _deepest(curve: Curve) -> Drawdown:
 
 
 def _wins(activity: Activity) -> Sequence[float]:
-    return array("d", (net for net in activity.nets if net > 0))
+    nets = np.asarray(activity.nets, float)
+    return nets[nets > 0].data
 
 
 def _losses(activity: Activity) -> Sequence[float]:
-    return array("d", (net for net in activity.nets if net < 0))
+    nets = np.asarray(activity.nets, float)
+    return nets[nets < 0].data
 
 
 def _longest_losing_streak(activity: Activity) -> int:
-    return max((len(list(streak)) for lost, streak in groupby(net < 0 for net in activity.nets) if lost), default=0)
+    others = np.flatnonzero(np.asarray(activity.nets, float) >= 0)
+    return int(np.diff(others, prepend=-1, append=len(activity.nets)).max()) - 1
 
 
 def _turnover(activity: Activity) -> float:

@@ -14,6 +14,7 @@ from quorum.reports.league.samples import Sample
 from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.swings import Swings
+from quorum.reports.measures.trades import Activity
 from quorum.runs.caveat import Caveat, RefusedRunError
 from quorum.runs.remarks import warnings_of
 from quorum.runs.swept_books import SweptRow
@@ -62,6 +63,8 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     fees: float = 0.0
     end_equity: float = 0.0
     metrics: dict[str, float | None] = {}
+    activity: Activity | None = None
+    """The totals from which the measures of trades follow. They are kept only if runs are to be chained."""
     pessimistic_return_pct: float | None = None
     """Total return of the same trades at pessimistic prices; None if no bar left the price of a fill in doubt."""
     stopped: Stop | None = None

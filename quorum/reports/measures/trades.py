@@ -267,7 +267,7 @@ class Activity(NamedTuple):
     """Holding time of each closed round trip."""
     fees: float
     traded_notional: float
-    equity: Floats
+    equity: Sequence[float]
     exposure: float
     """Mean over time of the positions' absolute notional / equity."""
     in_market_ns: int
@@ -280,7 +280,7 @@ class Activity(NamedTuple):
     slippage_bps: float
 
 
-def _covered_ns(since: Ints, until: Ints) -> int:
+def covered_ns(since: Ints, until: Ints) -> int:
     """Return how long at least one of these periods lasts."""
     order = since.argsort()
     reached = np.maximum.accumulate(np.append(0, until[order]))[:-1]
@@ -591,9 +591,9 @@ class RoundTripBuilder:
             holding_ns=(until - since).data,
             fees=float(self.fees),
             traded_notional=float(self.traded_notional),
-            equity=equity,
+            equity=equity.data,
             exposure=exposure,
-            in_market_ns=_covered_ns(np.append(since, opened), np.append(until, np.full_like(opened, end))),
+            in_market_ns=covered_ns(np.append(since, opened), np.append(until, np.full_like(opened, end))),
             span_ns=end - start,
             orders=orders,
             fills=self.fills,

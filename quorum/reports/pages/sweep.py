@@ -11,7 +11,7 @@ from statistics import median
 
 import pyarrow as pa
 
-from quorum.reports.measures.metrics import CURVE_METRICS, PESSIMISTIC
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.figures import HeatMap, Line, LineChart
 from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
@@ -36,7 +36,8 @@ def outcome_columns(outcomes: Sequence[SweepOutcome], **more: pa.DataType) -> Co
     `more` adds further fields of `SweepOutcome`, each with its type. A failed run has no figures.
     """
     figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
-    figures |= {metric.name: AMOUNT for metric in (*CURVE_METRICS, PESSIMISTIC)} | more
+    measures = *CURVE_METRICS, PESSIMISTIC, *ACTIVITY_METRICS
+    figures |= {metric.name: COUNT if metric.unit == "count" else AMOUNT for metric in measures} | more
     return {
         **{place: _setting_column(place, outcomes) for place in _places(outcomes)},
         **{name: (kind, partial(_of_outcome, name)) for name, kind in figures.items()},

@@ -5,6 +5,7 @@ of `quorum replay` with the same book.
 """
 
 from array import array
+from collections.abc import Callable
 from functools import cache, lru_cache, partial
 from itertools import accumulate
 from typing import NamedTuple
@@ -24,7 +25,7 @@ from quorum.reports.measures.closes import Closes
 from quorum.reports.measures.curves import Valued
 from quorum.reports.measures.holdings import Actions
 from quorum.reports.measures.large_fills import of_volume
-from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.own_time import OwnTime
 from quorum.reports.measures.period import Period
 from quorum.reports.measures.pessimistic import EquityEnds, pessimistic_return_pct
@@ -34,9 +35,11 @@ from quorum.reports.measures.small_settings import of_settings
 from quorum.reports.measures.surprises import of_columns, of_percents
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome
 from quorum.reports.measures.swings import swings_between, whole_swing
+from quorum.reports.measures.trades import Activity
 from quorum.reports.measures.unmodeled import Faults, may_refuse, unmodeled
 from quorum.reports.measures.venue_actions import unfunded
 from quorum.research.experiments.sweep_log import SweepLog
+from quorum.research.experiments.trade_log import trades_of
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.screen import Screen
 from quorum.runs.caveat import marked, unconfirmed
@@ -106,7 +109,14 @@ class SharedData:
         equity = _Equity(marks.equity, by_bar, log.marking.equity_at(book, own.start, prices, watch.actions))
         days = self._days(book, marks.times, watch.actions)
         changes = [event for event in log.accounts if type(event) is PositionChanged]
-        closed_at, ends_open = log.round_trips()
+        trading, exposure = trades_of(book, changes, log.causes)
+        orders = log.counts[OrderRequested]
+        stopped_at = watch.halts.stopped_at(start, end)
+
+        def activity(period: Period, by_bar: Valued, traded_to: int) -> Activity:
+            mean_exposure = exposure.mean(by_bar.until(stopped_at), closes, period.prices)
+            return trading.activity(by_bar.values[by_bar.times <= traded_to], mean_exposure, orders, start, traded_to)
+
         check = run.look_ahead(self._zone)
         caveats = (
             *(check.caveats(book) if check else ()),
@@ -121,13 +131,10 @@ class SharedData:
             *of_web_search(book),
         )
         return replace(
-            days.outcome(book, own, equity, log.counts[OrderFilled], watch.halts.stopped_at(start, end)),
+            days.outcome(book, own, equity, log.counts[OrderFilled], stopped_at, activity),
             setting=setting,
-            orders=log.counts[OrderRequested],
             breakers=log.counts[BreakerTripped],
-            fees=float(changes[-1].total_fees) if changes else 0.0,
-            trades=len(closed_at),
-            ends_open=ends_open,
+            ends_open=bool(trading.open()),
             pessimistic_return_pct=pessimistic_return_pct(
                 EquityEnds(equity.start, marks.equity.item(-1)), run.exchange.doubt
             ),
@@ -161,11 +168,14 @@ class SharedData:
         own = OwnTime.of(book, closes, traded.first_signal_at)
         equity = _Equity(traded.equity, Valued(market.times, traded.equity_by_bar), float(book.cash))
         stopped, stopped_at = traded.stop(*own.times(market.marks)[[0, -1]].tolist())
+
+        def activity(_: Period, by_bar: Valued, traded_to: int) -> Activity:
+            counts = traded.orders, traded.fills, traded.fees
+            totals = traded.bookings.activity(by_bar.until(stopped_at), traded.exposure_by_bar, *counts)
+            return totals._replace(equity=by_bar.values[by_bar.times <= traded_to].data)
+
         return replace(
-            days.outcome(book, own, equity, traded.fills, stopped_at),
-            orders=traded.orders,
-            fees=traded.fees,
-            trades=traded.trades,
+            days.outcome(book, own, equity, traded.fills, stopped_at, activity),
             ends_open=traded.ends_open,
             stopped=stopped,
             is_proved=False,
@@ -243,25 +253,50 @@ class _Days:
             cash=tuple(cash.tolist()) if cash.any() else (),
         )
 
-    def outcome(self, book: Book, own: OwnTime, equity: _Equity, fills: int, stopped_at: int | None) -> SweepOutcome:
-        """Return an outcome with all that follows from an equity curve."""
+    def outcome(
+        self,
+        book: Book,
+        own: OwnTime,
+        equity: _Equity,
+        fills: int,
+        stopped_at: int | None,
+        activity_of: Callable[[Period, Valued, int], Activity],
+    ) -> SweepOutcome:
+        """Return an outcome with all measures of a run.
+
+        `activity_of` gets the run's period, its equity at each close, and the time at which its trading ended.
+        """
         period, held, market = self._within(own)
         own_equity = equity.at_marks[own.rows(self._times)]
         own_equity[0] = equity.start
         by_bar = period.by_bar(*equity.by_bar, own_equity)
         curve = period.curve(own_equity, by_bar, held, stopped_at)
         end_equity = float(own_equity[-1])
+        activity = activity_of(period, by_bar, curve.times.item(-1))
         return replace(
             self._blank,
+            orders=activity.orders,
             fills=fills,
+            trades=len(activity.nets),
+            fees=activity.fees,
+            activity=_storable(activity),
             end_equity=end_equity,
-            metrics=measure(CURVE_METRICS, curve),
+            metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
             market=market,
             idle_days=len(self._days.counted) - len(period.days.counted),
             swings=whole_swing(curve, by_bar.values),
             returns=array("d", self._days.returns(self._times, equity.at_marks).tobytes()),
             trial=trial_of(book, period.marks.item(0), period.marks.item(-1), fills, end_equity),
         )
+
+
+def _storable(activity: Activity) -> Activity:
+    """Return trading totals that can be pickled. Of the equity, only the mean is needed."""
+    return activity._replace(
+        nets=array("d", np.asarray(activity.nets).tobytes()),
+        holding_ns=array("q", np.asarray(activity.holding_ns).tobytes()),
+        equity=(float(np.mean(activity.equity)),),
+    )
 
 
 def archive_settings(book: Book) -> tuple[object, ...]:

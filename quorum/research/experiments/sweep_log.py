@@ -1,15 +1,19 @@
 """The log of a sweep's backtest. It keeps in memory only what the outcome is computed from."""
 
-from collections import Counter, defaultdict
+from collections import Counter
+from typing import Any, get_args
 
-from quorum.ledger.position import OpenTrade
 from quorum.reports.measures.equity_marks import Marking
 from quorum.reports.measures.sweep_outcomes import SettingsWatch
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.corporate_actions import CorporateActionApplied
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import Booking, OrderFilled, OrderRequested
+
+_CAUSES = frozenset((*get_args(Booking), CorporateActionApplied, OrderRequested, TradeApproved))
 
 
 class SweepLog:
@@ -19,6 +23,8 @@ class SweepLog:
         """Create an empty log."""
         self.accounts: list[EquityMarked | PositionChanged] = []
         """Equity marks and changes of positions, in order."""
+        self.causes: dict[str, Any] = {}
+        """What has changed a position, and the orders and approvals behind that, by id."""
         self.counts = Counter[type[Event]]()
         self.first_clock = 0
         self.marking = Marking()
@@ -48,14 +54,9 @@ class SweepLog:
         if type(event) is not EquityMarked:
             self._count(event)
 
-    def round_trips(self) -> tuple[list[int], bool]:
-        """Return when each round trip ended, in ns, and whether one is still open."""
-        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
-        changes = (event for event in self.accounts if type(event) is PositionChanged)
-        closed_at = [each.observed_at for each in changes if trips[each.instrument].book(each) is not None]
-        return closed_at, any(trip.side for trip in trips.values())
-
     def _count(self, event: Event) -> None:
         self.counts[type(event)] += 1
+        if type(event) in _CAUSES:
+            self.causes.setdefault(event.id, event)
         self.watch.apply(event)
         self.settings.apply(event)

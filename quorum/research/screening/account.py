@@ -11,6 +11,7 @@ from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.halts import IDLE_SHARE, Stop
 from quorum.reports.measures.large_fills import is_refused_for_volume
 from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.bookings import ScreenedBookings
 from quorum.research.screening.debts import Debts
 from quorum.research.screening.market import ScreenedBars
 from quorum.runs.caveat import MANY_TIMES
@@ -75,6 +76,9 @@ class ScreenResult(NamedTuple):
     """At the market's `marks`."""
     equity_by_bar: Floats
     """At the close of each row."""
+    exposure_by_bar: Floats
+    """The absolute notional of all positions then."""
+    bookings: ScreenedBookings
     orders: int
     fills: int
     trades: int
@@ -110,6 +114,7 @@ class ScreenedAccount:
         self.cash = float(book.cash)
         """Before the borrowing fees, which `debts` has."""
         self.debts = Debts(book, market)
+        self.bookings = ScreenedBookings(book, market)
         self.slippage = book.venue.slippage_bps / 10_000
         self.full_share = (book.risk.order_pct or book.equal_share_pct(0)) / 100
         self.orders = 0
@@ -158,7 +163,7 @@ class ScreenedAccount:
         if is_late and market.can_fill[row + 1, instruments].any():
             raise NeedsEngineError("an order was canceled while it waited for trading to resume")
 
-    def result(self, by_bar: Floats, *, ends_open: bool) -> ScreenResult:
+    def result(self, by_bar: Floats, exposure_by_bar: Floats, *, ends_open: bool) -> ScreenResult:
         """Return the result, given the equity at the close of each row before the borrowing fees."""
         market = self.market
         equity = by_bar[market.mark_rows]
@@ -176,6 +181,8 @@ class ScreenedAccount:
         return ScreenResult(
             equity=equity,
             equity_by_bar=by_bar,
+            exposure_by_bar=exposure_by_bar,
+            bookings=self.bookings,
             orders=self.orders,
             fills=self.fills,
             trades=self.trades,

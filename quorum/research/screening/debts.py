@@ -31,6 +31,7 @@ class Debts:
         self._nights = 0
         self.paid = 0.0
         """The fees so far."""
+        self.paid_by_instrument = np.zeros(len(units))
 
     def pay_until(self, at: int, short_lots: Floats | float | None) -> None:
         """Pay the nights before `at`, in ns, for the lots that have been short since the last call, if any."""
@@ -40,7 +41,9 @@ class Debts:
         if first == self._nights or short_lots is None:
             return
 
-        fees = (market.night_prices[first : self._nights] * (self._rates * short_lots)).sum(axis=1)
+        by_instrument = market.night_prices[first : self._nights] * (self._rates * short_lots)
+        self.paid_by_instrument += by_instrument.sum(axis=0)
+        fees = by_instrument.sum(axis=1)
         self._nightly[first : self._nights] = fees
         self.paid += float(fees.sum())
 

@@ -21,9 +21,11 @@ from quorum.replay.foresight.history import Wanted
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.answers import ScreenedAnswers
+from quorum.research.screening.bookings import AT_OPEN, INSIDE_BAR, ON_ARRIVAL
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.runs.caveat import MANY_TIMES
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.series.define import Want
 
@@ -118,9 +120,10 @@ class OneInstrument(ScreenedAccount):
         lengths = np.diff(rows.astype(np.int64), append=count)
         equity = (held * self._terms.units).repeat(lengths)
         equity *= market.price[:, 0]
+        exposure = np.abs(equity)
         equity += cash.repeat(lengths)
         self.check_volume(self._beyond_volume, self.fills)
-        return self.result(equity, ends_open=bool(self._held))
+        return self.result(equity, exposure, ends_open=bool(self._held))
 
     @property
     def is_settled(self) -> bool:
@@ -186,7 +189,10 @@ class OneInstrument(ScreenedAccount):
             raise NeedsEngineError("an exit and a take-profit met at one open")
         if self._exit != -self._held and not self._below < self._opens[row] < self._above:
             raise NeedsEngineError("a partial exit met a stop or a take-profit at one open")
-        self._fill(row, self._exit, self._fill_price(self._opens[row], self._exit))
+        price = self._fill_price(self._opens[row], self._exit)
+        is_late = self.book.venue.latency_ms * NS_PER_MS > self.market.pause.item(row)
+        is_stopped = is_late and self._record_stop(self._opens[row], price)  # the stop meets the open first
+        self._fill(row, AT_OPEN if is_stopped else ON_ARRIVAL, self._exit, self._opens[row], price)
         self._exit = 0.0
         while self._parts and sum(self._parts[1:]) >= abs(self._held):
             del self._parts[0]
@@ -217,7 +223,7 @@ class OneInstrument(ScreenedAccount):
 
         is_new = not self._held
         self._refusals = 0
-        self._fill(row, side * lots, price)
+        self._fill(row, ON_ARRIVAL, side * lots, self._opens[row], price)
         self._parts = [lots] if is_new else [*self._parts, lots]
         if is_new:
             self._entry_price = price
@@ -247,7 +253,10 @@ class OneInstrument(ScreenedAccount):
             reached = stop + self._overrun_pct(row) / 100 * (worst - stop)
         else:
             reached = take_profit
-        self._fill(row, -self._held, self._fill_price(reached, -side))
+
+        price = self._fill_price(reached, -side)
+        self._record_stop(reached, price)
+        self._fill(row, INSIDE_BAR if self._below < first < self._above else AT_OPEN, -self._held, reached, price)
         self.fills += len(self._parts) - 1
         self._stated[row] = 0.0
         self._give_up()
@@ -271,7 +280,7 @@ class OneInstrument(ScreenedAccount):
         price *= 1 - self.slippage
         return max(floor(price * ticks * ROUNDING), 1) / ticks if ticks else price
 
-    def _fill(self, row: int, lots: float, price: float) -> None:
+    def _fill(self, row: int, when: int, lots: float, market_price: float, price: float) -> None:
         terms = self._terms
         volume = self.market.volume.item(row, 0)
         if terms.volume_lots < inf and 0 < volume * terms.volume_lots < abs(lots) * ROUNDING:
@@ -284,6 +293,7 @@ class OneInstrument(ScreenedAccount):
         self.fees += fee
         self.note_fill(self.market.times.item(row), was_flat=not self._held)
         self._book(row, -notional - fee, self._held + lots)
+        self._record(row, when, -notional - fee, price, lots, market_price)
         self.debts.check_balance(self.cash)
         if self._held < 0:
             self.debts.check_short()
@@ -297,6 +307,21 @@ class OneInstrument(ScreenedAccount):
         self._held = held
         self._booked_at = row
         self._history.append((row, self.cash, held))
+
+    def _record(self, row: int, when: int, cash: float, price: float, lots: float = 0, market_price: float = 0) -> None:
+        """Keep what has just been booked, for the measures of the trades."""
+        units = self._terms.units
+        booking = row, when, 0, self._held * units, cash, self.debts.paid, price, lots * units, market_price
+        self.bookings.rows.append(booking)
+
+    def _record_stop(self, market_price: float, price: float) -> bool:
+        """If a market price has passed the stop, keep what closing the position at `price` costs, and return True."""
+        stop = self._below if self._held > 0 else self._above
+        if self._held * (market_price - stop) > 0:
+            return False
+        self.bookings.stop_cost += (stop - price) * self._held * self._terms.units
+        self.bookings.stop_slippage += (market_price - price) * self._held * self._terms.units
+        return True
 
     # The desk
 
@@ -515,12 +540,14 @@ class OneInstrument(ScreenedAccount):
                 self.note_payout(at, row, value * (price - self._price))
                 self.note_fill(at, was_flat=False)
                 self._book(row, value * price, 0.0)
+                self._record(row, at, value * price, price)
             return
 
         self._answers.follow(action)
         self._price = price
         self._atr *= applied.factor
         self._booked_at = row - 1
+        cash_before = self.cash
         if applied.action == "dividend":
             self.cash += value * action.taken.per_share
             self._history.append((row, self.cash, self._held))
@@ -528,6 +555,8 @@ class OneInstrument(ScreenedAccount):
             raise NeedsEngineError("a split came before an entry's stop or take-profit was settled")
         else:
             self._split(row, applied.new_shares / applied.old_shares)
+        if value:
+            self._record(row, at, self.cash - cash_before, price)
 
     def _split(self, row: int, ratio: float) -> None:
         self._entry = after_split(self._entry, 0.0 if self._exit else self._held, ratio)

@@ -10,9 +10,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.policy.rejections import retry_bars
-from quorum.market.frame import Floats
+from quorum.market.frame import Floats, Ints
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.bookings import ON_ARRIVAL, Booking
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.research.screening.targets import Targets
@@ -70,6 +71,7 @@ class ScreenedPortfolio(ScreenedAccount):
         self._has_booked = False
 
         self._equity = np.empty(len(market))
+        self._exposure = np.empty(len(market))
         self._valued_until = 0
 
     def run(self) -> ScreenResult:
@@ -87,7 +89,7 @@ class ScreenedPortfolio(ScreenedAccount):
         self._price = market.price[-1].copy()
         self._follow_actions(len(market), market.actions_before.get(len(market), []))
         self.check_volume(self._beyond_volume, self._fills_of)
-        return self.result(self._equity, ends_open=bool(self._held.any()))
+        return self.result(self._equity, self._exposure, ends_open=bool(self._held.any()))
 
     def _pass_row(self, row: int, sizes: Floats | None, *, is_busy: bool) -> bool:
         """Take the night before a row, its open and its close. Return whether any order or entry is waiting."""
@@ -128,7 +130,9 @@ class ScreenedPortfolio(ScreenedAccount):
     def _value_until(self, row: int) -> None:
         """Record the equity of the rows before `row`, in which the positions have not changed."""
         rows = slice(self._valued_until, row)
-        self._equity[rows] = self.cash + (self.market.price[rows] * (self._held * self._units)).sum(axis=1)
+        values = self.market.price[rows] * (self._held * self._units)
+        self._equity[rows] = self.cash + values.sum(axis=1)
+        self._exposure[rows] = np.abs(values, out=values).sum(axis=1)
         self._valued_until = row
 
         if self.cash < 0 or self._collateral.any():
@@ -243,8 +247,10 @@ class ScreenedPortfolio(ScreenedAccount):
         self._fills_of += size > 0
 
         is_buy = lots > 0
-        notional = lots * self._units * np.where(is_buy, buy_price, sell_price)
-        fees = float((np.abs(notional) * np.where(is_buy, self._buy_fee, self._sell_fee) + size * self._lot_fee).sum())
+        prices = np.where(is_buy, buy_price, sell_price)
+        notional = lots * self._units * prices
+        fee_of_fill = np.abs(notional) * np.where(is_buy, self._buy_fee, self._sell_fee) + size * self._lot_fee
+        fees = float(fee_of_fill.sum())
         self.note_fill(self.market.times.item(row), was_flat=not self._held.any())
         if (np.minimum(self._held, self._held + lots) < 0).any():
             self._move_collateral(lots, notional)
@@ -255,6 +261,21 @@ class ScreenedPortfolio(ScreenedAccount):
         self.trades += int(np.count_nonzero(self._held[size > 0] == 0))
         self._refusals[size > 0] = 0
         self._has_booked = True
+
+        filled = np.flatnonzero(lots)
+        self._record(row, ON_ARRIVAL, filled, (-notional - fee_of_fill)[filled], prices[filled], lots[filled])
+
+    def _record(self, row: int, when: int, ks: Ints, cash: Floats | float, price: Floats | float, lots: Floats) -> None:
+        """Keep what has just been booked for some instruments, for the measures of the trades."""
+        units = self._units[ks]
+        market_price = self.market.open[row, ks] if when == ON_ARRIVAL else price
+        paid = self.debts.paid_by_instrument[ks]
+        table = np.empty((len(Booking._fields), len(ks)))
+        for n, column in enumerate(
+            (row, when, ks, self._held[ks] * units, cash, paid, price, lots * units, market_price)
+        ):
+            table[n] = column
+        self.bookings.tables.append(table)
 
     # The desk
 
@@ -398,6 +419,7 @@ class ScreenedPortfolio(ScreenedAccount):
             self._pay_nights(taken.observed_at)
             value = self._held.item(k) * self._units.item(k)
             price = float(applied.price)
+            cash_before = self.cash
             if applied.action == "dividend":
                 self.cash += value * taken.per_share
             elif applied.action == "split":
@@ -406,6 +428,8 @@ class ScreenedPortfolio(ScreenedAccount):
                 self.note_payout(taken.observed_at, row, value * (price - self._price.item(k)))
                 self.cash += value * price
                 self._delist(k, taken.observed_at)
+            if value:
+                self._record(row, taken.observed_at, np.array([k]), self.cash - cash_before, price, np.zeros(1))
             self._price[k] = price
             self._has_booked = True
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from quorum.reports.measures.metrics import ACTIVITY_METRICS
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from tests.support.research.screened_books import BOOKS_PER_MARKET, random_books
@@ -29,6 +30,10 @@ def compared(seed: int, folder: Path, *, with_atrs: bool = False) -> Counter[str
         assert (screened.days, screened.market) == (proved.days, proved.market)
         assert (screened.traded_to_the_end, screened.ends_open) == (proved.traded_to_the_end, proved.ends_open)
         assert screened.fees == pytest.approx(proved.fees, rel=1e-5, abs=1e-6)
+        for name in (metric.name for metric in ACTIVITY_METRICS):
+            # The engine waits for some seconds before it repeats a canceled entry.
+            share = 5e-3 if name in ("average_holding_s", "time_in_market_pct", "gross_exposure_pct") else 5e-4
+            assert screened.metrics[name] == pytest.approx(proved.metrics[name], rel=share, abs=1e-3), (seed, name)
         assert screened.swings == pytest.approx(proved.swings, abs=1e-5), seed
         equity = [np.cumprod(1 + np.array(each.returns)) for each in (screened, proved)]
         np.testing.assert_allclose(equity[0], equity[1], rtol=1e-5, err_msg=f"seed {seed}")

@@ -13,6 +13,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.settings import new_desk
 from quorum.agents.state.snapshot import NEVER
 from quorum.archive.reader.archive import Archive, archived_inputs
+from quorum.archive.reader.row_tally import RowTally
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -56,9 +57,12 @@ class Data(NamedTuple):
     """Where the frames and inputs come from, so that they can be read twice without being kept in memory."""
 
     @classmethod
-    def streamed(cls, book: Book, archive: Archive, past: Past, passages: Path | None = None) -> Data:
-        """Return an archive's data for one backtest, which reads it as it goes."""
-        return cls(_frames(archive, book.features.bar_s), archived_inputs(archive), past, passages, archive)
+    def streamed(
+        cls, book: Book, archive: Archive, past: Past, passages: Path | None = None, tally: RowTally | None = None
+    ) -> Data:
+        """Return an archive's data for one backtest, which reads it as it goes. `tally` counts the inputs."""
+        inputs = tally.counting(archived_inputs(archive)) if tally else archived_inputs(archive)
+        return cls(_frames(archive, book.features.bar_s), inputs, past, passages, archive)
 
 
 def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
@@ -182,6 +186,11 @@ class Backtest(Engine):
                 f"the archive has no quotes for the series {unquoted[0]!r}; run `quorum import ticks FILE`"
             )
 
+    @property
+    def series_read(self) -> list[str]:
+        """The names of the archive's series that the strategy or the prompts read."""
+        return list(self._published)
+
     def first_signal_at(self) -> int:
         """Return when the strategy had warmed up or gave its first signal, in ns; 0 if it never did, or was not run."""
         if signal := self._published.get(followed_signal(self.desk.book.strategy.code)):
@@ -196,7 +205,7 @@ class Backtest(Engine):
         """
         end = min(self.now, self._ends_at)  # after the data, the clock runs on to the last mark of equity
         for name, rows in sorted(self._published.items()):
-            times = rows.observed_at
+            times = rows.observed_at[rows.observed_at <= end]
             pause = int((times[1:] - times[:-1]).max(initial=0))
             if pause and end - times[-1] > 2 * max(pause, self.desk.book.features.bar_s * NS_PER_S):
                 yield name, int(times[-1])

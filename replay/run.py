@@ -18,7 +18,8 @@ import msgspec
 import pyarrow as pa
 
 from quorum.agents import valuation
-from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive, period_of_data
+from quorum.archive.reader.archive import Archive, NoMarketDataError, period_of_data
+from quorum.archive.reader.row_tally import RowTally
 from quorum.books.deciding import require_stop
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
@@ -78,15 +79,15 @@ class RunningReplay:
         self._stopped = threading.Event()
 
     def _opened(self) -> Archive:
-        place = self.settings.archive
         try:
-            return open_archive(place, self.book, self.settings.start_ns, self.settings.end_ns)
+            return self.settings.opened(self.book)
         except NoMarketDataError as error:
-            raise NoMarketDataError(f"{error}{period_of_data(place, self.book)}") from None
+            raise NoMarketDataError(f"{error}{period_of_data(self.settings.archive, self.book)}") from None
 
     @cached_property
     def _past(self) -> Past:
-        return Past(self.settings.archive, self.book, self.settings.start_ns, leads_in=self.settings.leads_in)
+        settings = self.settings
+        return Past(settings.archive, self.book, settings.start_ns, settings.warm_from_ns, leads_in=settings.leads_in)
 
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
@@ -155,30 +156,43 @@ class RunningReplay:
         if cassette and book.on_unrecorded == "ask" and any(parameters_of(book)):
             from quorum.replay.cassette.find_questions import ArchiveSpan, record_span, unanswered  # noqa: PLC0415 - imports clients
 
-            span = ArchiveSpan(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
+            settings = self.settings
+            end_ns = settings.covered.inputs_until if settings.covered else settings.end_ns
+            span = ArchiveSpan(settings.archive, settings.start_ns, end_ns, settings.warm_from_ns)
             self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()
 
-    def _facts_of_inputs(self, engine: Backtest) -> dict[str, object]:
-        """Return the run's check for look-ahead, its warm-up and the caveats of its frames, as far as it has them."""
-        facts: dict[str, object] = {}
+    def _facts_of_inputs(self, engine: Backtest, rows: RowTally) -> dict[str, object]:
+        """Return the rows that the run has read, and any check for look-ahead, warm-up and caveats of frames."""
+        if engine.is_partial:  # it has stopped inside a frame, or even between the rows of one moment
+            rows = RowTally(self._source)
+            rows.read_prices(engine.now + 1)
+            rows.read_inputs(engine.now + 1)
+        warm_up = self._past.used(is_enough=engine.warmed) if self._past else None
+        read = rows.result(engine.series_read, warm_up.first_ns if warm_up else self.settings.start_ns or 0)
+
+        facts: dict[str, object] = msgspec.structs.asdict(read)
         if check := engine.look_ahead(self.settings.zone):
             facts[LOOK_AHEAD] = check
-        if self._past:
-            facts["warm_up"] = self._past.used(is_enough=engine.warmed)
+        if warm_up:
+            facts["warm_up"] = warm_up
         if self.settings.frame_caveats is not None:
             facts["frame_caveats"] = self.settings.frame_caveats
         return facts
+
+    def _describe(self, out: Path) -> None:
+        """Write the book, the inputs and the software of the run into its folder."""
+        (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
+        self._replayed.write(out)
+        this_provenance().write(out)
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> RunSummary:
         began = time.perf_counter()
         settings = self.settings
         source = self._source
         past = self._past
-        (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
-        self._replayed.write(out)
-        this_provenance().write(out)
+        self._describe(out)
         tally = Tally(RunDir(out, is_trusted=True), self.book)
         prices = PriceSampler(self.book, report=settings.report and settings.log != "none")
         price_watch = PriceWatch(self.book, source.corporate_actions(), source.unmodeled)
@@ -186,7 +200,8 @@ class RunningReplay:
         if not isinstance(log, NoLog):
             log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        data = Data.streamed(self.book, source, past, settings.passages)
+        rows = RowTally(source)
+        data = Data.streamed(self.book, source, past, settings.passages, rows)
 
         def show() -> None:
             on_progress(Progress(*source.span, engine.now, engine.seq))
@@ -200,6 +215,7 @@ class RunningReplay:
             engine.pacer = WallPacer(settings.speed, show)
         try:
             for frame in engine:
+                rows.add_prices(frame)
                 prices.process(frame, engine.rows)
                 price_watch.process(frame, engine.rows)
                 show()
@@ -209,7 +225,7 @@ class RunningReplay:
         finally:
             log_sha256 = log.close()
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
-        facts |= self._facts_of_inputs(engine)
+        facts |= self._facts_of_inputs(engine, rows)
         facts["timing"] = timing(engine.seq, time.perf_counter() - began)
         closes = prices.closes()
         facts |= signal_facts(self.book, closes, engine.first_signal_at())
@@ -257,7 +273,6 @@ def run_facts(
         **({"missed_series": missed} if missed else {}),
         **({"doubted_columns": doubted} if doubted else {}),
         "coverage": gateway.coverage,
-        "archive": source.inputs(),
         "duplicates_dropped": source.dropped,
         **({"refused": dict(refused)} if refused else {}),
         **({"has_session": True} if source.has_session else {}),

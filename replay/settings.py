@@ -6,8 +6,9 @@ from typing import Any, Self
 
 import msgspec
 
-from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.archive import Archive, open_archive
 from quorum.archive.reader.files import Place
+from quorum.archive.rows_read import Covered
 from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.store.protocol import place_of
 from quorum.runs.cassette import is_cassette
@@ -37,6 +38,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """A run whose passages are used. The library is then not opened: a stranger's book may name any file."""
     zone: str = ""
     """The time zone of the frames from which the archive was made. The test for foresight begins its days there."""
+    covered: Covered | None = None
+    """What the run or sweep that is repeated has read. The rows that the archive has gained since are left out."""
 
     @classmethod
     def of(cls, book: Book, path: Path, archive: str | None, span: Period, verdicts: str | None, **rest: Any) -> Self:  # noqa: ANN401
@@ -54,6 +57,15 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         if not all(each.traded for each in book.instruments):
             end_ns = _end_of_trading(book, place, start_ns, end_ns)
         return cls(archive=place, start_ns=start_ns, end_ns=end_ns, verdicts=recorded, **rest)
+
+    def opened(self, book: Book) -> Archive:
+        """Open the archive for a book's backtest. Raises ArchiveError."""
+        return open_archive(self.archive, book, self.start_ns, self.end_ns, covered=self.covered)
+
+    @property
+    def warm_from_ns(self) -> int:
+        """The earliest time of the data on which indicators may warm up."""
+        return self.covered.warm_from if self.covered else 0
 
     def resolved(self) -> Self:
         """Return these sources with absolute paths."""

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from quorum.archive.rows_read import RowsRead
 from quorum.files.untrusted_paths import check_plain
 from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.book.book import Book, decode_book
@@ -33,6 +34,8 @@ class SweptRow(msgspec.Struct, frozen=True):
     is_proved: bool = True
     allow: tuple[str, ...] = ()
     """Codes that the sweep's other rows have confirmed for this one."""
+    data: int | None = None
+    """Index of the rows that it has read in `SweptBooks.data`. Releases up to 0.6.0 stored none."""
 
 
 class SweptBooks(msgspec.Struct, frozen=True):
@@ -41,13 +44,17 @@ class SweptBooks(msgspec.Struct, frozen=True):
     best: dict[str, Any]
     inputs: Replayed
     rows: list[SweptRow]
+    data: list[RowsRead] = []
+    """What the rows have read from the archive: one item, unless they differ in their instruments or the like."""
 
     @classmethod
-    def of(cls, inputs: Replayed, results: Sequence[tuple[Book, SweptRow]]) -> SweptBooks:
+    def of(
+        cls, inputs: Replayed, results: Sequence[tuple[Book, SweptRow]], data: Sequence[RowsRead] = ()
+    ) -> SweptBooks:
         """Build from each row's book and result, in the order of their ranks."""
         best = _plain(results[0][0]) if results else {}
         rows = [replace(row, differences=list(_differences(best, _plain(book)))) for book, row in results]
-        return cls(best, inputs, rows)
+        return cls(best, inputs, rows, list(data))
 
     @classmethod
     def read(cls, folder: Path) -> SweptBooks:
@@ -64,6 +71,11 @@ class SweptBooks(msgspec.Struct, frozen=True):
     def write(self, folder: Path) -> None:
         """Write the file into a sweep's folder."""
         (folder / SWEPT).write_bytes(msgspec.json.encode(self))
+
+    def read_by(self, rank: int) -> RowsRead | None:
+        """Return what a row has read from the archive, if the sweep says so."""
+        index = self.rows[rank - 1].data
+        return self.data[index] if index is not None and 0 <= index < len(self.data) else None
 
     def book(self, rank: int) -> Book:
         """Return the book of a row; 1 is the best. Raises NotFoundError, or ArchiveError if the file is damaged."""

@@ -16,14 +16,18 @@ from msgspec.structs import replace
 
 from quorum.agents.accounts.stage import next_mark_at
 from quorum.archive.parquet import read_parquet
-from quorum.archive.reader.archive import InputFiles, archived_inputs, open_archive
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.archive.reader.files import Place
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.row_tally import RowTally, change_between, rows_now
+from quorum.archive.rows_read import Covered
 from quorum.market.frame import Frame
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.targets import AllowedCode, JournaledAnswers
 from quorum.replay.audit.verdicts import AuditGateway, trusted_searches
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.run import run_facts
+from quorum.replay.same_rows import StoredData
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.measures.price_samples import PriceSampler
@@ -35,12 +39,13 @@ from quorum.runs.caveat import Caveat
 from quorum.runs.label import without_label
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.runs.look_ahead import LOOK_AHEAD, LookAheadCheck
-from quorum.runs.replay_inputs import Replayed, WarmUp
+from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, StoppedError
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.targets import TargetsStated
@@ -56,23 +61,21 @@ ARCHIVED = frozenset(
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
-IF_ANY = ("refused", "has_session", "unmodeled", "unused")
+IF_ANY = ("covered", "refused", "has_session", "unmodeled", "unused")
 """Facts that a summary leaves out if they are empty."""
 OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
 """Facts that follow from the archive and not from the log."""
 
 
-class RunFacts(msgspec.Struct, kw_only=True):
+class RunFacts(StoredData, msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a run's summary that describe its inputs, which an audit cannot always recompute."""
 
     coverage: dict[str, AnswerCoverage]
-    archive: list[InputFiles]
     duplicates_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
     ended_series: dict[str, int] = {}
     missed_series: dict[str, int] = {}
     doubted_columns: list[str] = []
-    warm_up: WarmUp | None = None
     first_signal_at: int | None = None
     look_ahead: LookAheadCheck | None = None
     frame_caveats: list[Caveat | str] | None = None
@@ -185,19 +188,24 @@ class Repeated:
         self._code = code
         self._runs_code = code.admit(book)
 
-        start_ns = None if replayed is None else replayed.start_ns
-        end_ns = None if replayed is None else replayed.end_ns
-        self._source = open_archive(archive, book, start_ns, end_ns)
+        self._book = book
+        self._period = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
         self._stated = StatedSummary.read(run.root)
+        self._was_stopped = self._stated is not None and self._stated.interrupted
+        covered = self._stated.run.covered if self._stated else None
+        if covered and self._was_stopped:  # it was on the way to its next row
+            covered = replace(covered, prices_until=ALWAYS[1], inputs_until=ALWAYS[1])
+        self._source = open_archive(archive, book, *self._period, covered=covered)
+        self._tally = RowTally(self._source)
         self._log = CheckedLog(run.root / "log", opened, FileLog.topics, may_end_early=self._stated is None)
         self._gateway = AuditGateway(run, book, replayed, archive)
 
         # A finished run is given only as many inputs as it has journaled, because the archive may have grown.
         self._outside_targets = self._count(TargetsStated) if book.strategy.rule == "external" else 0
         archived = self._count(*ARCHIVED) + self._outside_targets
-        self._texts = opened.enter_context(closing(archived_inputs(self._source)))
+        self._texts = opened.enter_context(closing(self._tally.counting(archived_inputs(self._source))))
         inputs = self._texts if self._stated is None else islice(self._texts, archived)
-        data = Data(self._frames(), inputs, self._past(book, replayed), run.root)
+        data = Data(self._frames(), self._with_journaled_ids(inputs), self._past(book, replayed), run.root)
         host = partial(CodeHost, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
         self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
         self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
@@ -207,10 +215,17 @@ class Repeated:
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
         """Number of market events before the last journal record; all of them if the run has a summary."""
-        self._was_stopped = self._stated is not None and self._stated.interrupted
         self._trusted: list[str] = []
         self._left_out = False
         """Whether the archive contains more than the run read."""
+
+    def _with_journaled_ids(self, inputs: Iterator[Event]) -> Iterator[Event]:
+        """Yield inputs. A corporate action keeps its id in the run, though its file may have been imported anew."""
+        journaled = self._run.events(JOURNAL, CorporateActionTaken) if self._count(CorporateActionTaken) else ()
+        ids = {replace(action, id="", book="", seq=0): action.id for action in journaled}
+        for event in inputs:
+            is_action = type(event) is CorporateActionTaken
+            yield replace(event, id=ids.get(replace(event, id=""), event.id)) if is_action else event
 
     def _past(self, book: Book, replayed: Replayed | None) -> Past | None:
         """Return the data on which the run warmed up, without older data that has been added since."""
@@ -241,7 +256,10 @@ class Repeated:
                 raise
         except LogEndedError:
             ended_early = True
-        except DivergedError:
+        except DivergedError as error:
+            read = self._stated.run if self._stated else None
+            if read and read.covered and (change := change_between(read, rows_now(self._source, read))):
+                error.reworded(f"{error}; the archive has changed since the run: {change}", **change.facts)
             raise
         except StoppedError as error:
             if self._run.counts("alerts").get("ProcessingFailed"):
@@ -279,6 +297,7 @@ class Repeated:
         end = 0
         priced_at = 0
         for frame in engine:
+            self._tally.add_prices(frame)
             self._prices.process(frame, engine.rows)
             self._price_watch.process(frame, engine.rows)
             end = next_mark_at(engine.desk)
@@ -370,22 +389,34 @@ class Repeated:
     def _with_archive(self, facts: dict[str, object], run: RunFacts, *, has_changed: bool) -> dict[str, object]:
         """Return `facts` with what a summary says about its archive. Raises DivergedError if the archive disagrees.
 
-        A forged summary looks like a changed archive, so only the user can say that it `has_changed`. If it has later
-        data, that explains other files, but nothing else.
+        A forged summary looks like a changed archive, so only the user can say that it `has_changed`.
         """
-        root = self._source.root
-        stated = {name: getattr(run, name) for name in OF_ARCHIVE}
-        path = str(root) if self._replayed is None else self._replayed.archive
-        actual = facts | {"archive": [replace(each, path=path) for each in self._source.inputs()]}
-        differing = [name for name in OF_ARCHIVE if (actual.get(name) or None) != (stated[name] or None)]
+        now = rows_now(self._source, run, None if self._was_stopped else self._tally)
+        change = change_between(run, now)
+        if self._left_out and not change:
+            raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
 
-        if self._left_out and "archive" not in differing:
-            raise DivergedError(f"{root}: contains market events or texts that the run did not read")
+        path = str(self._source.root) if self._replayed is None else self._replayed.archive
+        start_ns, _ = self._period
+        warm_from = run.warm_up.first_ns if run.warm_up else start_ns or 0
+        facts = facts | {
+            "archive": tuple(replace(inputs, path=path) for inputs in now.archive),
+            "covered": now.covered and replace(now.covered, warm_from=warm_from),
+        }
+        stated = {name: getattr(run, name) for name in OF_ARCHIVE}
+        differing = [name for name in OF_ARCHIVE if (facts.get(name) or None) != (stated[name] or None)]
+
+        if run.covered:
+            excused = self._explained_by_other_data(run, run.covered, differing)
+        else:  # a run of 0.6.0 or before has only digests of files, which later data explains
+            excused = {"archive"} if self._left_out else set()
         for name in differing:
-            if not (has_changed or (name == "archive" and self._left_out)):
+            if not (has_changed or name in excused):
+                what = f": {change}" if change and name == "archive" else ""
                 raise DivergedError(
-                    f"{self._run.root / SUMMARY}: `run.{name}` does not match {root}; if you know that this archive has"
-                    " changed since the run, add --archive-changed"
+                    f"{self._run.root / SUMMARY}: `run.{name}` does not match {self._source.root}{what}; if you know"
+                    " that this archive has changed since the run, add --archive-changed",
+                    **(change.facts if change else {}),
                 )
             self._trusted.append(f"`run.{name}` in {SUMMARY}, because the archive has changed since")
         if self._left_out:
@@ -393,6 +424,23 @@ class Repeated:
 
         always = {name: stated.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
         return always | {name: stated[name] for name in IF_ANY if stated[name]}
+
+    def _explained_by_other_data(self, run: RunFacts, covered: Covered, differing: list[str]) -> set[str]:
+        """Return the facts that an archive's other data may explain, and note whether it goes on after the run."""
+        source = self._source
+        whole = open_archive(source.root, self._book, *self._period)
+        if not self._was_stopped and whole.span != source.span:
+            self._left_out = any(frame.observed_at[-1] >= covered.prices_until for frame in whole.frames())
+
+        # An archive may have gained unused data, and copies of rows. The other facts may tell of later times too.
+        explanations = {
+            "unused": lambda: bool(source.unused()),
+            "duplicates_dropped": lambda: source.dropped > run.duplicates_dropped,
+            "unmodeled": lambda: whole.unmodeled != source.unmodeled,
+            "refused": lambda: whole.refused != source.refused,
+            "has_session": lambda: whole.has_session != source.has_session,
+        }
+        return {name for name, is_explained in explanations.items() if name in differing and is_explained()}
 
     def _found(self, made: tuple[str, ...], failure: Exception | None, *, ended_early: bool) -> Audited:
         """Build the audit's result: what was compared, what that proves, and what is taken on trust."""

@@ -1,10 +1,10 @@
 """Repeats a finished run on its own data and answers, for what-ifs, frictions, earnings and the live gap.
 
 A run's folder may come from anyone. The buckets that it names are never contacted, no outside model is called, and a
-local archive that it names is replayed only if its files have the digests that the run recorded.
+local archive that it names is replayed only if it still has the rows that the run read.
 """
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from itertools import pairwise, zip_longest
@@ -15,9 +15,7 @@ import msgspec
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
-from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
-from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.display.formats import moment
 from quorum.ledger.money import CENT, ZERO, exact, quantize, subtract
 from quorum.market.frame import Frame
@@ -25,16 +23,17 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.ports import Exchange, Strategy
+from quorum.replay.same_rows import StoredData, own_archive
 from quorum.replay.settings import Sources
 from quorum.replay.warm_up import Past
-from quorum.reports.pages.compare import Finished, input_digests
+from quorum.reports.pages.compare import Finished
 from quorum.runs.log import JOURNAL
-from quorum.runs.replay_inputs import Replayed, WarmUp, local_places
+from quorum.runs.replay_inputs import Replayed, local_places
 from quorum.runs.rundir import RunDir
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError
+from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
 from quorum.strategies.host.errors import as_book_error
@@ -53,7 +52,7 @@ class RerunInputs:
         """`book` must come from `changed_book`, which checks its code. With `in_memory`, the data is read only once."""
         self.book = book
         self._sources = sources
-        self._past = Past(sources.archive, book, sources.start_ns, leads_in=sources.leads_in)
+        self._past = Past(sources.archive, book, sources.start_ns, sources.warm_from_ns, leads_in=sources.leads_in)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette).for_run(book)
         self._kept: Data | None = None
         if in_memory:
@@ -65,8 +64,7 @@ class RerunInputs:
         if self._kept:
             return self._kept
         sources = self._sources
-        archive = open_archive(sources.archive, self.book, sources.start_ns, sources.end_ns)
-        return Data.streamed(self.book, archive, self._past, sources.passages)
+        return Data.streamed(self.book, sources.opened(self.book), self._past, sources.passages)
 
 
 class Rerun:
@@ -145,8 +143,11 @@ def same_sources(run: Finished, archive: Place | None) -> Sources:
     return msgspec.structs.replace(sources, cassette=None) if run.summary.log == "full" else sources
 
 
-def sources_of(run: Finished, archive: Place | None) -> Sources:
-    """Return a run's data, period and model answers. Raises ArchiveError if it cannot be repeated."""
+def sources_of(run: Finished, archive: Place | None, *, keeps_period: bool = True) -> Sources:
+    """Return a run's data, period and model answers. Raises ArchiveError if it cannot be repeated.
+
+    `archive` replaces the run's own, and is not compared with it. Unless it `keeps_period`, all of its rows count.
+    """
     replayed = Replayed.read(run.folder)
     folder = run.folder.resolve()
     if replayed is None:
@@ -158,8 +159,10 @@ def sources_of(run: Finished, archive: Place | None) -> Sources:
     if run.book.retrieves and run.summary.log != "full":
         raise ArchiveError(f"{run.folder}: did not keep the passages that its models saw; replay it with --log full")
     verdicts = folder if run.summary.log == "full" else _recording(replayed.verdicts, folder)
+    stored = StoredData.of(run.summary.run, run.folder)
     return Sources(
-        archive=archive or _own_archive(run, replayed),
+        archive=archive or own_archive(run.folder, run.book, replayed, stored, "quorum replay RUN"),
+        covered=stored.covered if keeps_period else None,
         start_ns=replayed.start_ns,
         end_ns=replayed.end_ns,
         leads_in=replayed.leads_in,
@@ -172,33 +175,6 @@ def sources_of(run: Finished, archive: Place | None) -> Sources:
 def _recording(written: str, folder: Path) -> Path | None:
     """Return a folder of recorded answers, or None if it is gone. Its questions then count as unanswered."""
     return next(filter(Path.is_dir, local_places(written, folder)), None)
-
-
-def _own_archive(run: Finished, replayed: Replayed) -> Path:
-    places = local_places(replayed.archive, run.folder)
-    for place in places:
-        if _is_unchanged(place, run, replayed):
-            return place
-    if replayed.archive.startswith(S3_PREFIX):
-        problem = "is in a bucket, which is read only if you name it; use"
-    elif places:
-        problem = "has changed since the run; replay the book again, or accept other data with"
-    else:
-        problem = "was not found; start Quorum in the directory where the run was made, or use"
-    error = ArchiveError(f"{run.folder}: its archive {problem} `quorum replay RUN --archive PLACE`")
-    error.add_note(f"the run read {replayed.archive}")  # the command line prints notes, and the API does not
-    raise error
-
-
-def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
-    try:
-        archive = open_archive(place, run.book, replayed.start_ns, replayed.end_ns)
-        deque(archive.frames(), maxlen=0)  # the digests cover the files that were read
-        used = msgspec.convert(run.summary.run.get("warm_up"), WarmUp | None)
-        is_same = [each.sha256 for each in archive.inputs()] == input_digests(run.summary)
-        return is_same and Past(place, run.book, replayed.start_ns).equals(used)
-    except QuorumError, msgspec.ValidationError:  # its message could quote a file that is no archive
-        return False
 
 
 def check_reproduced(run: Finished, fills: Sequence[OrderFilled], profit: Decimal, unanswered: int) -> None:

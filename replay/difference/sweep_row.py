@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book
+from quorum.replay.same_rows import StoredData, own_archive
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.runs.replay_inputs import local_places
@@ -45,6 +46,10 @@ class RowReplay(NamedTuple):
         own, verdicts, cassette = (
             next(iter(local_places(each, sweep)), None) for each in (inputs.archive, inputs.verdicts, inputs.cassette)
         )
+        read = swept.read_by(rank)
+        if own and read and not archive:
+            stored = StoredData(read.archive, read.covered)
+            own = own_archive(sweep, book, inputs, stored, f"quorum replay SWEEP --row {rank}")
         if not (archive := archive or own):
             advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
             raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
@@ -52,6 +57,7 @@ class RowReplay(NamedTuple):
             archive=archive,
             start_ns=inputs.start_ns,
             end_ns=inputs.end_ns,
+            covered=read.covered if read else None,
             leads_in=inputs.leads_in,
             verdicts=verdicts,
             cassette=cassette,

@@ -47,7 +47,7 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Backt
 
     `archive` replaces the run's own, and is used as it is. Raises ArchiveError if the run cannot be repeated.
     """
-    sources = sources_of(run, archive)
+    sources = sources_of(run, archive, keeps_period=archive is None)
     log = run.summary.log
     if out.resolve() in (run.folder.resolve(), sources.verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")

@@ -1,6 +1,7 @@
 """Many results at once: runs side by side, and the rows of a sweep, an experiment or an arena. No log is read."""
 
 from functools import lru_cache
+from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -16,7 +17,7 @@ from quorum.market.frame import Floats, Ints
 from quorum.projection.wording.values import shown
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import SHOWN_METRICS
-from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
+from quorum.reports.pages.compare import Finished, read_other_data, setting_pairs, unanswered
 from quorum.reports.pages.league_sheet import ArenaLeague
 from quorum.runs.rundir import RunDir
 from quorum.runs.study import Study
@@ -76,8 +77,9 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
         settings[path] = ["default" if value == shown(None) else value for value in settings[path]]
     values = [each.summary.shown_metrics for each in runs]
     metrics = [MetricRow(x.name, x.label, x.unit, [y.get(x.name) for y in values]) for x in SHOWN_METRICS.values()]
-    data = [(each.summary.start, each.summary.end, input_digests(each.summary)) for each in runs]
-    caveats = ["The runs differ in their periods or data, which may explain a difference."] * (data[1:] != data[:-1])
+    pairs = pairwise(each.summary for each in runs)
+    differ = any((a.start, a.end) != (b.start, b.end) or read_other_data(a, b) for a, b in pairs)
+    caveats = ["The runs differ in their periods or data, which may explain a difference."] * differ
     sampled = [_sampled(each, times) for each in curves]
     warnings = [[*unanswered(x), *x.caveats] for x in runs]
     return Json(Overlay(times.tolist(), sampled, settings, metrics, caveats, warnings))

@@ -9,21 +9,20 @@ from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import cached_property
+from functools import cache, cached_property, partial
 from hashlib import sha256
+from operator import attrgetter
 
-import msgspec
 import numpy as np
-import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive import catalog
 from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.coarse_bars import CoarseBarFilter
-from quorum.archive.reader.corporate_actions import ArchivedActions
+from quorum.archive.reader.corporate_actions import SILENCE_NS, ArchivedActions
 from quorum.archive.reader.event_reader import RANKS, read_events
-from quorum.archive.reader.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
+from quorum.archive.reader.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent_of_keys, keys
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.locate import ArchiveRoot, file_sequences, find_files, journal_files, root_of
 from quorum.archive.reader.merge import Deduplicator, RowStream, merge
@@ -34,6 +33,7 @@ from quorum.archive.reader.row_reader import RowReader
 from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
+from quorum.archive.rows_read import Covered, InputRows
 from quorum.archive.stored_reports import UNMODELED, unmodeled_reports
 from quorum.files.untrusted_paths import file_sha256
 from quorum.ledger.corporate_actions import splits_among, without_splits
@@ -61,34 +61,31 @@ class NoMarketDataError(ArchiveError):
     """An archive has no row of a book's instruments in a time span."""
 
 
-class InputFiles(msgspec.Struct, frozen=True):
-    """All files of one kind that a replay read."""
-
-    path: str
-    kind: str
-    files: int
-    bytes: int
-    sha256: str
-    """SHA-256 of the lines `SHA-256  NAME` of the files, sorted by name."""
-
-
 def open_archive(
-    path: Place, book: Book, start_ns: int | None = None, end_ns: int | None = None, *, named_at: int = 0
+    path: Place,
+    book: Book,
+    start_ns: int | None = None,
+    end_ns: int | None = None,
+    *,
+    named_at: int = 0,
+    covered: Covered | None = None,
 ) -> Archive:
     """Open an archive, or a single file in archive columns, for a book.
 
-    Only events observed from `start_ns` to before `end_ns` are read. If tickers have changed, the book's ids are taken
-    as those in use at the time `named_at`, in ns, or else at the start. Raises ArchiveError if there is no archive, or
-    if it has no row of the book's instruments.
+    Only events observed from `start_ns` to before `end_ns` are read, and only within what an earlier run has `covered`.
+    If tickers have changed, the book's ids are taken as those in use at the time `named_at`, in ns, or else at the
+    start. Raises ArchiveError if there is no archive, or if it has no row of the book's instruments.
     """
     start = start_ns or ALWAYS[0]
     end = ALWAYS[1] if end_ns is None else end_ns
+    read_until = min(end, covered.inputs_until) if covered else end
     root = ArchiveRoot(path)
-    stored = SessionCloses(book).stored_span(start, end)
+    stored = SessionCloses(book).stored_span(start, read_until)
     refused = read_refused(root, *stored)
-    archive = Archive(root, without(find_files(root, *stored), refused), book, start, end, named_at=named_at)
+    files = without(find_files(root, *stored), refused)
+    archive = Archive(root, files, book, start, end, named_at=named_at, covered=covered)
     archive.refused = counted(refused, archive.instruments)
-    archive.has_session = bool(journal_files(root, book.name, start, end))
+    archive.has_session = bool(journal_files(root, book.name, start, read_until))
     archive.require_instruments()
     return archive
 
@@ -118,6 +115,7 @@ class Archive:
         end_ns: int,
         *,
         named_at: int = 0,
+        covered: Covered | None = None,
     ) -> None:
         self._root = root_of(root)
         self.root = self._root.place
@@ -136,6 +134,8 @@ class Archive:
         """The book with its instruments as the rows of one moment come: those that it only reads first, then by id."""
         self._start_ns = start_ns
         self._end_ns = end_ns
+        self._covered = covered = _narrowed(covered, start_ns, end_ns)
+        self.names_text_keys = bool(book.text.keys)
         self._closes = SessionCloses(book)
         has_actions = not self._root.single_file and "actions" in self._root.folders
         known = find_files(self._root, *ALWAYS) if has_actions else files
@@ -149,10 +149,12 @@ class Archive:
             self.files += tuple(
                 file for file in self._series_files if file.hi <= self._closes.stored_span(start_ns, end_ns)[0]
             )
-        self.actions = ArchivedActions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
-        self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
-        self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
-        self._digests: dict[str, str] = {}
+        priced = start_ns, covered.prices_until
+        told_until = min(end_ns, covered.inputs_until + SILENCE_NS * covered.ends_delisted)
+        self.actions = ArchivedActions(book, known, lambda: self._reports, priced, told_until, named_at or start_ns)
+        stored = self._closes.stored_span(covered.prices_from, covered.prices_until)
+        self._row_filter = RowFilter(frozenset(self.actions.keys), *stored)
+        self._reader = RowReader(self.actions.keys, self._row_filter)
         self._first_files: Iterator[SourceFile] = iter(())
         """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
 
@@ -174,10 +176,11 @@ class Archive:
                 self.contradicting = dedup.contradicting
                 for lo in range(0, len(rows), batch_rows):
                     part = rows.at(slice(lo, lo + batch_rows))
-                    yield Frame(self.instruments, *Columns(*part.columns), series=self._series, depth=part.depth)
+                    yield Frame(self.instruments, *Columns(*part.columns), series=self.published, depth=part.depth)
 
     @cached_property
-    def _series(self) -> dict[str, Published]:
+    def published(self) -> dict[str, Published]:
+        """The series that the book might read, by name."""
         refused = read_refused(self._root, ALWAYS[0], self._end_ns) if self._series_files else []
         return read_series(without(self._series_files, refused), self.instruments, self._end_ns)
 
@@ -190,7 +193,11 @@ class Archive:
 
     def texts(self, since_ns: int = 0) -> Iterator[Event]:
         """Return tweets and news in replay order, limited to the subjects in the book's `text.keys` if it names any."""
-        return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None, since_ns)
+        named = frozenset(self._book.text.keys)
+        if self._covered.text_keys is None:
+            return self._events(TEXT_KINDS, named or None, since_ns)
+        with_texts = frozenset(self._covered.text_keys)
+        return self._events(TEXT_KINDS, named & with_texts if named else with_texts, since_ns)
 
     def all_texts(self) -> Iterator[Event]:
         """Return tweets and news in replay order, whatever the book's `text.keys`."""
@@ -206,11 +213,9 @@ class Archive:
 
     def corporate_actions(self) -> list[CorporateActionTaken]:
         """Return the corporate actions from the requested start on, or else from the first price on."""
-        return [
-            each
-            for each in self.actions.events
-            if each.observed_at >= (self._start_ns or self.span[0] - self._closes.reach_ns)
-        ]
+        since = max(self._covered.inputs_from, self._start_ns or self.span[0] - self._closes.reach_ns)
+        until = self._covered.inputs_until if self._covered.ends_delisted else ALWAYS[1]
+        return [each for each in self.actions.events if since <= each.observed_at < until]
 
     def split_adjusted_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
         """Yield `frames` without the jumps at stock splits, as rules and models see prices; see `without_splits`."""
@@ -233,14 +238,22 @@ class Archive:
 
     @cached_property
     def span(self) -> tuple[int, int]:
-        """First and last `observed_at` of the market rows, used to measure progress. Raises ArchiveError."""
-        if not (files := self._market_files()):
+        """First and last `observed_at` of the market rows of the book's instruments. Raises ArchiveError."""
+        files = self._market_files()
+        extent_of = cache(partial(extent_of_keys, wanted=self._row_filter.keys))
+
+        # From either end, the files are opened only until none of the rest can have a row beyond those found.
+        last, first = ALWAYS
+        for file in sorted(files, key=attrgetter("lo")):
+            if file.lo < first and (times := extent_of(file)):
+                first = min(first, *times)
+        for file in sorted(files, key=attrgetter("hi"), reverse=True):
+            if file.hi > last and (times := extent_of(file)):
+                last = max(last, *times)
+
+        if last < first:
             self.require_instruments()
-        lo = min(file.lo for file in files)
-        hi = max(file.hi for file in files)
-        edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
-        times = [time for edge in edges if edge for time in edge]
-        return max(self._start_ns, min(times)), min(self._end_ns, max(times))
+        return max(self._start_ns, first), min(self._covered.prices_until, last)
 
     @cached_property
     def _reports(self) -> list[ImportReport]:
@@ -251,7 +264,7 @@ class Archive:
     def unmodeled(self) -> dict[str, dict[str, list[int]]]:
         """The times of events in this period that a backtest does not model, by instrument and name of the caveat."""
         found = {key: dict(noted) for key, noted in sorted(self.actions.noted.items())}
-        span = range(self._start_ns, self._end_ns)
+        span = range(self._start_ns, self._covered.inputs_until)
         for report in self._reports:
             for key in sorted(report.unmodeled.keys() & set(self.instruments)):
                 known = found.setdefault(key, {})
@@ -281,18 +294,14 @@ class Archive:
                         found.setdefault(kind, []).append(each.id)
         return found
 
-    def inputs(self) -> list[InputFiles]:
-        """Describe the archive's files in the time span, one entry per kind, with a digest of their contents.
+    def file_digests(self) -> tuple[InputRows, ...]:
+        """Describe the files in the time span by kind, as the runs of releases up to 0.6.0 have stored them.
 
         Market data files that are ruled out by their statistics are omitted, because they are not read.
         """
-        files = [
-            file
-            for file in self.files
-            if file.name in self._digests or file.kind not in MARKET_KINDS or not can_skip(file, self._row_filter)
-        ]
+        files = [file for file in self.files if file.kind not in MARKET_KINDS or not can_skip(file, self._row_filter)]
         kinds = sorted({file.kind for file in files})
-        return [self._input(kind, [file for file in files if file.kind == kind]) for kind in kinds]
+        return tuple(self._files_of_kind(kind, [file for file in files if file.kind == kind]) for kind in kinds)
 
     def require_instruments(self) -> None:
         """Raise NoMarketDataError unless the archive has prices of at least one of the book's instruments.
@@ -326,7 +335,7 @@ class Archive:
         most = min(READ_ROWS, ROWS_PER_INSTRUMENT * len(self.instruments))
         read_rows = min(most, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
         closes = self._closes
-        span = (self._start_ns, self._end_ns)
+        span = (self._covered.prices_from, self._covered.prices_until)
         return [
             RowStream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
             for files in found
@@ -348,34 +357,41 @@ class Archive:
                 waiting.appendleft((source, pool.submit(next, source, None)))
                 yield rows
 
-    def _record_digest(self, file: SourceFile, data: pa.Buffer) -> None:
-        self._digests[file.name] = sha256(data).hexdigest()
-
     def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None, since_ns: int = 0) -> Iterator[Event]:
         files = [file for file in self.files if file.kind in kinds and file.hi >= since_ns]
-        return read_events(file_sequences(files), keys, max(self._start_ns, since_ns), self._end_ns)
+        since = max(self._start_ns, self._covered.inputs_from, since_ns)
+        return read_events(file_sequences(files), keys, since, self._covered.inputs_until)
 
-    def _input(self, kind: str, files: Sequence[SourceFile]) -> InputFiles:
+    def _files_of_kind(self, kind: str, files: Sequence[SourceFile]) -> InputRows:
         named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)
-        lines = [f"{self._digest(file)}  {file.name}\n" for file in named]
+        lines = "".join(f"{_digest(file)}  {file.name}\n" for file in named)
         size = sum(file.size for file in files)
-        return InputFiles(str(self.root), kind, len(files), size, sha256("".join(lines).encode()).hexdigest())
+        return InputRows(str(self.root), kind, files=len(files), bytes=size, sha256=sha256(lines.encode()).hexdigest())
 
-    def _digest(self, file: SourceFile) -> str:
-        """Return the SHA-256 of a file.
 
-        For a large object that is not fully cached, this is the digest kept by its store. If the store has none, the
-        object is fetched whole, because an ETag is not a digest.
-        """
-        known = self._digests.get(file.name)
-        if known is None and file.mirror is not None and file.size > WHOLE_BYTES and not file.mirror.is_whole:
-            known = file.mirror.sha256()
-        if known is None:
-            with file.opened() as opened:
-                opened.fetch([(0, file.size)])
-                known = file_sha256(opened.path)
-        self._digests[file.name] = known
-        return known
+def _digest(file: SourceFile) -> str:
+    """Return the SHA-256 of a file.
+
+    For a large object that is not fully cached, this is the digest kept by its store. If the store has none, the
+    object is fetched whole, because an ETag is not a digest.
+    """
+    if file.mirror and file.size > WHOLE_BYTES and not file.mirror.is_whole and (kept := file.mirror.sha256()):
+        return kept
+    with file.opened() as opened:
+        opened.fetch([(0, file.size)])
+        return file_sha256(opened.path)
+
+
+def _narrowed(covered: Covered | None, start_ns: int, end_ns: int) -> Covered:
+    """Return the part of a time span that a run has covered, or all of it."""
+    if covered is None:
+        return Covered(prices_from=start_ns, prices_until=end_ns, inputs_from=ALWAYS[0], inputs_until=end_ns)
+    return replace(
+        covered,
+        prices_from=max(start_ns, covered.prices_from),
+        prices_until=min(end_ns, covered.prices_until),
+        inputs_until=min(end_ns, covered.inputs_until),
+    )
 
 
 @contextmanager

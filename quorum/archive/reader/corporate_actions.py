@@ -14,7 +14,7 @@ from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.price_faults import is_clear, shows_split
 from quorum.archive.reader.event_reader import read_events
-from quorum.archive.reader.files import READ_ROWS, SourceFile
+from quorum.archive.reader.files import READ_ROWS, SourceFile, keys
 from quorum.archive.reader.listing import ALWAYS, Times
 from quorum.archive.reader.locate import file_sequences
 from quorum.archive.reader.row_groups import RowFilter
@@ -72,10 +72,12 @@ class ArchivedActions:
         files: Sequence[SourceFile],
         reports: Callable[[], Sequence[ImportReport]],
         span: Times,
+        told_until: int,
         named_at: int,
     ) -> None:
         """Read the actions and follow the renames. An id means the company that had it at `named_at`, or last before.
 
+        Prices are read in `span`, and actions from its start to before `told_until`.
         `files` may go beyond `span`: earlier renames and later splits tell what the prices in it are.
         Raises ArchiveError if two instruments would become one.
         """
@@ -83,11 +85,11 @@ class ArchivedActions:
         self._reports = reports
         self._closes = SessionCloses(book)
         self._span = span
+        self._told_until = told_until
         self._named_at = named_at
         self._calendars = calendars(book)
         self._prices = [file for file in files if file.kind in MARKET_KINDS]
         self._is_lake = any(file.of_lake for file in self._prices)
-        self._are_daily = all(file.source == SHARED for file in self._files(*span))
         silence = max(SILENCE_NS, SILENT_BARS * book.features.bar_s * NS_PER_S)
         self._silences_from = max(ALWAYS[0], span[0] - silence - SILENCE_NS)
         """An instrument that fell silent since then may have passed for listed in a warm-up; see `confirmed`."""
@@ -159,7 +161,7 @@ class ArchivedActions:
         return self._has_prices(rename.symbol, rename.occurred_at, ALWAYS[1])
 
     def _has_prices(self, key: str, start: int, end: int) -> bool:
-        reader = RowReader((key,), RowFilter(frozenset((key,)), start, end), lambda *_: None)
+        reader = RowReader((key,), RowFilter(frozenset((key,)), start, end))
         return any(len(rows) for file in self._files(start, end) for rows in reader.rows([file], READ_ROWS))
 
     def _files(self, start: int, end: int) -> list[SourceFile]:
@@ -191,7 +193,7 @@ class ArchivedActions:
         """Return one instrument's actions in the span, with dividends per share of its prices."""
         key = self._book.instruments[place].id
         kept = list[CorporateActionTaken]()
-        told = [each for each in self._found[place] if self._span[0] <= each.observed_at < self._span[1]]
+        told = [each for each in self._found[place] if self._span[0] <= each.observed_at < self._told_until]
         included, unchecked = self._judge_splits(place) if told else ([], [])
         for event in sorted(told, key=lambda each: not self._is_beside(each)):
             prices = self._adjustments(place, event)
@@ -312,9 +314,9 @@ class ArchivedActions:
             if event.action == "dividend":
                 payers.setdefault(_source_of(event), set()).add(event.key)
         listed = max(payers.values(), key=len, default=set())
-        keys = [each.id for each in self._book.instruments]
-        if 2 * len(listed) > len(keys):  # a list with the dividends of most of a book shows that the rest pay none
-            for key in sorted(set(keys) - listed):
+        ids = [each.id for each in self._book.instruments]
+        if 2 * len(listed) > len(ids):  # a list with the dividends of most of a book shows that the rest pay none
+            for key in sorted(set(ids) - listed):
                 self._noted.setdefault(key, {}).setdefault("dividends", [])
         return self._noted
 
@@ -341,9 +343,7 @@ class ArchivedActions:
         return any(each.source_sha256.startswith(_source_of(event)) for each in self._price_sources(event))
 
     def _rows(self, file: SourceFile, start: int, end: int) -> Iterator[Rows]:
-        reader = RowReader(
-            self.keys, RowFilter(frozenset(self.keys), *self._closes.stored_span(start, end)), lambda *_: None
-        )
+        reader = RowReader(self.keys, RowFilter(frozenset(self.keys), *self._closes.stored_span(start, end)))
         return self._closes.apply(map(self.renamed, reader.rows([file], READ_ROWS)), start, end)
 
     @cached_property
@@ -406,6 +406,11 @@ class ArchivedActions:
         return event
 
     @cached_property
+    def _are_daily(self) -> bool:
+        """Whether all prices of the book's instruments are imported daily bars."""
+        return all(file.source == SHARED or keys(file).isdisjoint(self.keys) for file in self._files(*self._span))
+
+    @cached_property
     def _ends(self) -> tuple[int, dict[int, int]]:
         """The time of the last price and, if all are daily bars, when each instrument has been silent for too long."""
         end = 0
@@ -434,7 +439,7 @@ class ArchivedActions:
         """Yield a delisting for each instrument whose imported daily bars end while those of the others go on."""
         instruments = self._book.instruments
         start = self._span[0]
-        end, silent_at = self._ends if self._are_daily and len(instruments) > 1 else (0, {})
+        end, silent_at = self._ends if len(instruments) > 1 and self._are_daily else (0, {})
         ended = {each.key for each in kept if each.action in DELISTINGS}
         for k, own in self._found.items():
             key = instruments[k].id

@@ -46,7 +46,7 @@ EVERYTHING = RowFilter(frozenset(), *ALWAYS)
 type Content = Path | pa.BufferReader
 READ_ROWS = 131_072
 WHOLE_BYTES = 8 << 20
-"""Files up to this size are read at once. Larger ones are read in batches, and a second time for their digest."""
+"""Files up to this size are read at once. Larger ones are read in batches."""
 type Place = Path | str
 """A path to a folder or file, or an `s3://` address."""
 OFFSET = "offset"
@@ -135,6 +135,18 @@ def extent(file: SourceFile) -> tuple[int, int] | None:
         found = [table["observed_at"].to_numpy() for table in tables(file) if table.num_rows]
         times = [(int(column.min()), int(column.max())) for column in found]
     return (min(low for low, _ in times), max(high for _, high in times)) if times else None
+
+
+def extent_of_keys(file: SourceFile, wanted: frozenset[str]) -> tuple[int, int] | None:
+    """Return the first and last `observed_at` of the file's rows with some keys, or None if it has none."""
+    held = keys(file)
+    if held <= wanted:
+        return extent(file)
+    if held.isdisjoint(wanted):
+        return None
+    table = read_columns(file, ["key", "observed_at"])
+    times = table["observed_at"].filter(pc.is_in(table["key"], pa.array(sorted(wanted)))).to_numpy()
+    return int(times.min()), int(times.max())
 
 
 def keys(file: SourceFile) -> set[str]:

@@ -3,7 +3,7 @@
 The first row that breaks a rule raises an error that names the file, the row (counted from 1), the field and the value.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -52,14 +52,10 @@ class _Piece:
 
 @dataclass(frozen=True)
 class RowReader:
-    """Reads the rows of a book's instruments that match `row_filter`.
-
-    `on_read` is called with each file that is read whole, and its bytes.
-    """
+    """Reads the rows of a book's instruments that match `row_filter`."""
 
     instruments: tuple[str, ...]
     row_filter: RowFilter
-    on_read: Callable[[SourceFile, pa.Buffer], None]
 
     def rows(self, files: Sequence[SourceFile], read_rows: int) -> Iterator[Rows]:
         """Yield the rows of consecutive files of one kind, about `read_rows` at a time.
@@ -93,8 +89,6 @@ class RowReader:
             return
         if data is None and size <= WHOLE_BYTES:
             data = file.content()
-        if data is not None:
-            self.on_read(file, data)
         yield from parts(file, data, self.row_filter, known, read_rows)
 
     def _instrument(self, key: pa.ChunkedArray) -> Ints | int:

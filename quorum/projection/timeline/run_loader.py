@@ -14,7 +14,9 @@ import numpy as np
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.state.snapshot import NEVER
 from quorum.archive.layout import MARKET_KINDS
-from quorum.archive.reader.archive import InputFiles, open_archive
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.row_tally import RowTally, change_between, rows_now
+from quorum.archive.rows_read import RowsRead
 from quorum.market.frame import TRADE, WIDTH, Frame, Ints
 from quorum.projection.timeline.timeline import Timeline, seq_of
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL, matches_sums
@@ -39,10 +41,9 @@ CHANGED = "The log does not match its checksums, so nothing shown here can be tr
 NO_VOTES = "This run logged only its decisions. Replay it with --log full to see texts, prompts and votes."
 
 
-class _Facts(msgspec.Struct):
+class _Facts(RowsRead, frozen=True, kw_only=True):
     market_events: int
     journal_entries: int
-    archive: list[InputFiles] = []
     warm_up: WarmUp | None = None
 
 
@@ -132,17 +133,16 @@ def _archived_frames(run: RunDir, book: Book, facts: _Facts) -> list[Frame] | No
         return None
     for place in local_places(replayed.archive, run.root):
         try:
-            archive = open_archive(place, book, replayed.start_ns, replayed.end_ns)
+            archive = open_archive(place, book, replayed.start_ns, replayed.end_ns, covered=facts.covered)
             frames = list(archive.frames())
-            if _market_digests(archive.inputs()) == _market_digests(facts.archive):
+            tally = RowTally(archive)
+            for frame in frames:
+                tally.add_prices(frame)
+            if not change_between(facts, rows_now(archive, facts, tally), MARKET_KINDS):
                 return frames
         except QuorumError, OSError:
             continue
     return None
-
-
-def _market_digests(inputs: list[InputFiles]) -> list[str]:
-    return [each.sha256 for each in inputs if each.kind in MARKET_KINDS]
 
 
 def _warm_at(book: Book, times: Ints) -> int:

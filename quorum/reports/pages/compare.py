@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import differences
+from quorum.archive.rows_read import RowsRead
 from quorum.display.formats import parse_iso
 from quorum.ledger.money import CONTEXT
 from quorum.projection.wording.values import shown
@@ -167,8 +168,8 @@ def unanswered(run: Finished) -> Iterator[str]:
 def _unlike(a: Summary, b: Summary) -> Iterator[str]:
     if (a.start, a.end) != (b.start, b.end):
         yield f"The periods differ: A covers {a.start} to {a.end}, and B {b.start} to {b.end}."
-    elif input_digests(a) != input_digests(b):
-        yield "The runs read different files, so the data may explain a difference."
+    elif read_other_data(a, b):
+        yield "The runs read different data, which may explain a difference."
     for name in (name for name, run in (("A", a), ("B", b)) if run.stopped):
         yield f"The ratios, durations and time in the market of {name} cover only the time until it stopped trading."
     if (a.start_equity, a.currency) != (b.start_equity, b.currency):
@@ -178,7 +179,9 @@ def _unlike(a: Summary, b: Summary) -> Iterator[str]:
         )
 
 
-def input_digests(summary: Summary) -> list[object]:
-    """Return the digests of the files that a run read, wherever they were stored."""
-    inputs = summary.run.get("archive")
-    return [each.get("sha256") for each in inputs if isinstance(each, dict)] if isinstance(inputs, list) else []
+def read_other_data(a: Summary, b: Summary) -> bool:
+    """Return whether two runs are known to have read different rows, wherever those were stored."""
+    try:
+        return msgspec.convert(a.run, RowsRead).differs_from(msgspec.convert(b.run, RowsRead))
+    except msgspec.ValidationError:  # a damaged summary tells nothing
+        return False

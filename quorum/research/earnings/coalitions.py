@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from quorum.agents import valuation
 from quorum.agents.consensus.screen import ends_question
-from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.ledger.money import COST_STEP, add, divide, multiply, plain, quantize, subtract, total
 from quorum.market.frame import Frame
@@ -241,7 +240,7 @@ def _play_each(
         inputs = RerunInputs(book, sources, in_memory=True)
         yield from (play(inputs, silent) for silent in order)
     else:
-        open_archive(sources.archive, book, sources.start_ns, sources.end_ns)  # fails before any process starts
+        sources.opened(book)  # fails before any process starts
         yield from run_in_order(partial(_play_in_worker, encode(book), sources), order, workers)
 
 

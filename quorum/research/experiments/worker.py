@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 import quorum
 from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.row_tally import rows_to_read
 from quorum.archive.reader.series import may_read_series
 from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.provenance import library_versions
@@ -160,11 +161,11 @@ def code_digest() -> str:
 
 
 def data_digest(sources: Sources, warm_from_ns: int, book: Book) -> str:
-    """Return a digest of a time span and the files that a book reads in it or may warm up on. Raises ArchiveError."""
+    """Return a digest of a time span and the rows that a book reads in it or may warm up on. Raises ArchiveError."""
     span = sources.start_ns, sources.end_ns, warm_from_ns
     archive = open_archive(sources.archive, book, warm_from_ns, sources.end_ns)
-    files = [(each.kind, each.sha256) for each in archive.inputs()]
-    return sha256(repr((span, files, sorted(archive.refused.items()))).encode()).hexdigest()
+    rows = rows_to_read(archive, book.mark_every_min).digests
+    return sha256(repr((span, rows, sorted(archive.refused.items()))).encode()).hexdigest()
 
 
 def cassette_history(cassette: Path | None) -> list[str]:

@@ -86,7 +86,7 @@ def fetched(proxy: FaultProxy) -> list[str]:
 def replayed(archive: Path | str, out: Path) -> dict[str, object]:
     run = RunningReplay(book(BTC, ETH), BacktestOptions(archive=archive, out=out, report=False))
     summary = run.run(lambda _: None)
-    inputs = [{"kind": each.kind, "sha256": each.sha256, "bytes": each.bytes} for each in run._source.inputs()]
+    inputs = [{"kind": each.kind, "sha256": each.sha256, "bytes": each.bytes} for each in run._source.file_digests()]
     return {"log": summary.log_sha256, "inputs": inputs, "rows": summary.run["market_events"]}
 
 
@@ -133,7 +133,7 @@ def test_local_and_remote_lakes_yield_each_archived_event_once(s3_lake: str, tmp
     rows = sequence(local)
     assert len(rows) == 40  # 5 segments of 8 events; the other partition contains duplicates
     assert sequence(remote) == rows
-    assert [each.sha256 for each in remote.inputs()] == [each.sha256 for each in local.inputs()]
+    assert [each.sha256 for each in remote.file_digests()] == [each.sha256 for each in local.file_digests()]
     assert {Path(file.name).name.split("-")[0] for file in remote.files} == {"trades", "quotes", "control"}
 
 
@@ -178,13 +178,13 @@ def test_fetches_only_the_needed_row_groups_and_columns_of_a_large_file(
     sizes = [int(hi) - int(lo) + 1 for each in asked for lo, hi in re.findall(r"bytes=(\d+)-(\d+)", each.ranged)]
     assert sum(sizes) < path.stat().st_size / 8
     proxy.requests.clear()
-    assert archive.inputs() == [
+    assert archive.file_digests() == [
         type(each)(**{name: getattr(each, name) for name in each.__struct_fields__} | {"path": where})
-        for each in open_archive(tmp_path / "archive", book(BTC), *span).inputs()
+        for each in open_archive(tmp_path / "archive", book(BTC), *span).file_digests()
     ]
     assert [each.method for each in proxy.requests] == ["HEAD"]
     proxy.requests.clear()
-    open_archive(where, book(BTC), *span).inputs()
+    open_archive(where, book(BTC), *span).file_digests()
     assert [each.method for each in proxy.requests if "list-type" not in each.path] == []
     full_archive = open_archive(where, book(BTC))
     assert sum(map(len, full_archive.frames())) == 40_000

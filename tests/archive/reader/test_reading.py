@@ -34,7 +34,7 @@ def test_a_run_contains_one_series_with_rising_numbers(
     path = tmp_path / "own.parquet"
     pq.write_table(table(kind, rows), path, row_group_size=groups)
     files = find_files(path, *EVERYTHING[1:])
-    (found,) = RowReader((ETH, BTC), EVERYTHING, lambda _file, _data: None).rows(files, 1000)
+    (found,) = RowReader((ETH, BTC), EVERYTHING).rows(files, 1000)
     assert len(found) == len(rows)
     assert found.run == ({"bars": (60 * MAX_INSTRUMENTS + 1) * 4, "trades": 1 * 4 + 1}[kind] if run else -1)
 
@@ -43,6 +43,6 @@ def test_reader_columns_are_writable_and_contiguous(tmp_path: Path) -> None:
     """All frames then have the same array types, so functions that take frames are compiled only once."""
     pq.write_table(table("trades", FIRST), tmp_path / "own.parquet")
     files = find_files(tmp_path / "own.parquet", *EVERYTHING[1:])
-    (found,) = RowReader((BTC,), EVERYTHING, lambda _file, _data: None).rows(files, 1000)
+    (found,) = RowReader((BTC,), EVERYTHING).rows(files, 1000)
     columns = (found.kind, found.instrument, found.number, found.occurred_at, found.observed_at, found.values)
     assert all(column.flags.writeable and column.flags.c_contiguous for column in columns)

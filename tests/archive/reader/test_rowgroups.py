@@ -120,10 +120,10 @@ def test_does_not_decode_files_of_other_instruments(
     source = open_archive(tmp_path, book(BTC))
     touched.read.clear()
     touched.groups = 0
-    before = source.inputs()
+    before = source.file_digests()
     assert len(sequence(source)) == 30
     assert (len(touched.read), touched.groups) == (2 if small else 1, 1)
-    assert source.inputs() == before
+    assert source.file_digests() == before
     assert before[0].files == len(touched.read)
 
 

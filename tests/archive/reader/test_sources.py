@@ -339,13 +339,13 @@ def test_reports_a_csv_value_of_the_wrong_type(tmp_path: Path) -> None:
 def test_input_digests_depend_only_on_the_data(tmp_path: Path) -> None:
     rows = {"bars": [bar(BTC, 0), bar(BTC, 1, day=31)], "trades": [trade(BTC)]}
     one, two = (open_archive(archive(tmp_path / name, **rows), book(BTC)) for name in "ab")
-    assert [(each.kind, each.files) for each in one.inputs()] == [("bars", 2), ("trades", 1)]
+    assert [(each.kind, each.files) for each in one.file_digests()] == [("bars", 2), ("trades", 1)]
     read = open_archive(tmp_path / "a", book(BTC))
     sequence(read)
-    assert read.inputs() == one.inputs()
-    assert [each.sha256 for each in one.inputs()] == [each.sha256 for each in two.inputs()]
+    assert read.file_digests() == one.file_digests()
+    assert [each.sha256 for each in one.file_digests()] == [each.sha256 for each in two.file_digests()]
     archive(tmp_path / "b", bars=[bar(BTC, 0, close=100.5)])
-    assert one.inputs()[0].sha256 != open_archive(tmp_path / "b", book(BTC)).inputs()[0].sha256
+    assert one.file_digests()[0].sha256 != open_archive(tmp_path / "b", book(BTC)).file_digests()[0].sha256
 
 
 def test_frame_values_follow_the_archive_schema(tmp_path: Path) -> None:

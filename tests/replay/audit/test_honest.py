@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.row_tally import RowTally
 from quorum.books.files import load_book
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.ledger.money import ZERO
@@ -97,7 +98,7 @@ def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Pa
     assert not [one for one in audit(tmp_path / "run").trusted if "changed since" in one]
     assert audit(tmp_path / "run").trusted[0] == f"the data in {place}"
     archive(place, trades=[trade(at=DAY + 201 * NS_PER_MIN)], tweets=[tweet("late", DAY + 202 * NS_PER_MIN)])
-    assert [one for one in audit(tmp_path / "run").trusted if "changed since" in one]
+    assert audit(tmp_path / "run").ends_early
     shutil.rmtree(place)
     archive(place, bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(199)])
     with pytest.raises(DivergedError, match="the archive has 1 fewer market events than the run read"):
@@ -109,7 +110,13 @@ def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Pa
 def test_a_summary_cannot_excuse_false_facts_by_claiming_other_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_grown: bool, found: str
 ) -> None:
-    forged = {"archive": [], "duplicates_dropped": 7}
+    forged = {"duplicates_dropped": 7}
+    if not has_grown:
+        result = RowTally.result
+        monkeypatch.setattr(
+            "quorum.replay.run.RowTally",
+            type("Forged", (RowTally,), {"result": lambda *given: replace(result(*given), archive=())}),
+        )
     monkeypatch.setattr("quorum.replay.run.run_facts", lambda *parts: run_facts(*parts) | forged)
     place = archive(tmp_path / "archive", bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(20)])
     rules = replace(BOOK, instruments=(replace(BOOK.instruments[0], id=BTC),))

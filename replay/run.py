@@ -17,7 +17,6 @@ from shutil import rmtree
 import msgspec
 import pyarrow as pa
 
-from quorum.agents import valuation
 from quorum.archive.reader.archive import Archive, NoMarketDataError, period_of_data
 from quorum.archive.reader.row_tally import RowTally
 from quorum.books.deciding import require_stop
@@ -196,7 +195,7 @@ class RunningReplay:
         tally = Tally(RunDir(out, is_trusted=True), self.book)
         prices = PriceSampler(self.book, report=settings.report and settings.log != "none")
         price_watch = PriceWatch(self.book, source.corporate_actions(), source.unmodeled)
-        log = open_log(out, settings.log, tally.watch.apply)
+        log = open_log(out, settings.log, tally.follow_unlogged)
         if not isinstance(log, NoLog):
             log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
@@ -233,9 +232,7 @@ class RunningReplay:
         if isinstance(log, NoLog):
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
-            summary = unlogged(
-                self.book, log, tally.watch, closes, engine.now, float(valuation.equity(engine.desk)), facts
-            )
+            summary = unlogged(log, tally, closes, facts)
             write_summary(summary, out)
             return summary
         candles = prices.candles

@@ -116,7 +116,9 @@ def _check_repeats(run: Finished, sources: Sources, path: Path) -> None:
     """Raise BookError unless a saved book has the fills and the end equity of its run."""
     book = load_book(path)
     saved = Sources.of(book, path, None, (None, None), None)
-    outcome = SharedData(replace(saved, verdicts=sources.verdicts, passages=sources.passages), book).outcome(book, {})
+    outcome = SharedData(
+        replace(saved, verdicts=sources.verdicts, passages=sources.passages, covered=sources.covered), book
+    ).outcome(book, {})
     if outcome.failure:
         raise BookError(f"the book was not saved, because it fails when it runs from its files: {outcome.failure}")
     if outcome.fills != run.summary.metrics.get("fills") or not isclose(outcome.end_equity, run.summary.end_equity):

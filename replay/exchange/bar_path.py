@@ -4,6 +4,7 @@ A bar opens, runs to one of its extremes, then to the other, and then to its clo
 but none between the last close and its open. A trade or a quote is a single price.
 """
 
+from functools import lru_cache
 from itertools import pairwise
 from typing import Literal
 
@@ -15,6 +16,9 @@ from quorum.market.frame import BAR, TRADE, Frame
 from quorum.replay.exchange.state import CLOSE, INTERVAL_NS, OPEN, Moment, Seen
 from quorum.replay.exchange.tape import is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.currencies import currency_of, is_coin
+from quorum.schemas.fields import MAX_INSTRUMENTS
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -37,7 +41,7 @@ Way = tuple[Stretch, ...]
 """An assumed price path from a bar's open to its close."""
 
 
-def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
+def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None, instrument: Instrument) -> Moment | None:
     """Work out the time span of a bar, trade or quote, for matching orders. `seen` sums up the earlier data.
 
     Returns None if orders do not meet the row: it lies in no session, or is a bar that finer rows cover.
@@ -76,13 +80,32 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
         starts_at = occurred_at
         last_at = occurred_at
 
-    # `closes_at` is 0 while the market is closed.
     if kind == BAR:
-        may_gap = not calendar or previous_at != starts_at or not calendar.is_open(starts_at - 1)
+        may_gap = may_have_closed(instrument, calendar, previous_at, starts_at, interval_ns)
     else:
         may_gap = calendar is not None and calendar.closes_at(previous_at) <= occurred_at
     is_coarse = kind == TRADE and is_quoted(seen, occurred_at)
     return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, seen.last_price)
+
+
+def may_have_closed(
+    instrument: Instrument, calendar: Calendar | None, ended_at: int, starts_at: int, bar_ns: float
+) -> bool:
+    """Return whether a market can have been closed between the end of one bar and the start of the next.
+
+    Only then can it open beyond a resting order. Otherwise it has traded through the order's price, even if the data
+    does not show that.
+    """
+    if calendar:
+        return calendar.closes_at(ended_at - 1) <= starts_at  # that is 0 if it was closed already
+    has_no_break = bar_ns < NS_PER_DAY and ended_at == starts_at
+    return not (has_no_break or _never_closes(instrument.id, instrument.kind))
+
+
+@lru_cache(MAX_INSTRUMENTS)
+def _never_closes(instrument: str, kind: str) -> bool:
+    """Return whether an instrument is a perpetual or a pair of a coin. A bare `LTC` may be a stock."""
+    return kind == "perpetual" or bool(currency_of(instrument) and is_coin(instrument))
 
 
 def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:

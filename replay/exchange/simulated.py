@@ -384,7 +384,7 @@ class SimulatedExchange:
         listing = self._listings[index]
         clearing = self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
-        moment = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
+        moment = moment_of(frame, row, self._tape.read_one(index), listing.calendar, self._book.instruments[index])
         expires_at = clearing.costs[index].expires_at
         if moment and expires_at and _is_too_late(moment, expires_at):
             events = events + self._settle(listing, moment.observed_at)
@@ -475,7 +475,7 @@ class SimulatedExchange:
             listing = self._listings[index]
             if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:
                 continue
-            bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
+            bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar, self._book.instruments[index])
             if bar is None or bar.starts_at > until:
                 continue
             expires_by_close = 0 < self._clearing.costs[index].expires_at <= bar.occurred_at

@@ -43,8 +43,8 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     is_coarse: bool
     """Whether it is a trade of an instrument that has quotes."""
     may_gap: bool
-    """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
-    calendar shows to follow the last one without a break."""
+    """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar before which
+    it `may_have_closed`."""
     price_before: float = 0.0
     """The last price before it; 0 if there is none."""
 

@@ -226,7 +226,7 @@ def audit(
         bool,
         typer.Option(
             "--archive-changed",
-            help="The archive has changed since the run: do not compare its files and record counts with the summary.",
+            help="The archive has changed since the run: do not compare its rows and their counts with the summary.",
         ),
     ] = False,
     as_json: AsJson = False,

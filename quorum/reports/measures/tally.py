@@ -47,6 +47,15 @@ RECENT = 256
 _SEQ = attrgetter("seq")
 
 
+def _handlers(*folds: object) -> dict[type[Event], list[Callable[[Any], None]]]:
+    """Return the methods of these folds that take each type of event."""
+    handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
+    for fold in folds:
+        for kind, method in handlers_of(type(fold)).items():
+            handlers[kind].append(MethodType(method, fold))
+    return handlers
+
+
 class Tally:
     """Accumulates all of a run's statistics in one pass over its events. Raises ArchiveError if the log is damaged."""
 
@@ -61,10 +70,10 @@ class Tally:
         self.bookings = Bookings(book)
         self.exposure = PositionChanges(book)
         self.orders = 0
-        self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
-        for fold in (*self.watch.folds, self.decisions, self.marking, self.marking.holdings, self, self.calls):
-            for kind, method in handlers_of(type(fold)).items():
-                self._handlers[kind].append(MethodType(method, fold))
+        self._handlers = _handlers(
+            *self.watch.folds, self.decisions, self.marking, self.marking.holdings, self, self.calls
+        )
+        self._of_equity = _handlers(self.marking, self.marking.holdings)
         if book.has_portfolio or isinstance(book.strategy.rule, str):
             del self._handlers[PositionWanted]
         self._known: dict[str, dict[str, Any]] = {topic: {} for topic in LINKS}
@@ -90,6 +99,12 @@ class Tally:
     def follow(self, written: Mapping[str, Iterable[Event]]) -> None:
         """Add the next events, given by topic, to the statistics. They must already be in the log's files."""
         self._apply(sorted(chain.from_iterable(written.get(topic, ()) for topic in TOPICS), key=_SEQ))
+
+    def follow_unlogged(self, event: Event) -> None:
+        """Add an event of a run without a log to what its summary needs: the watch and the equity curve."""
+        self.watch.apply(event)
+        for handle in self._of_equity[type(event)]:
+            handle(event)
 
     def _apply(self, events: Iterable[Event]) -> None:
         handlers = self._handlers

@@ -13,12 +13,12 @@ from quorum.reports.league.table import League, league_of
 from quorum.reports.measures import assumptions
 from quorum.reports.measures.caveats.data import cold_start, of_lake, of_missed_rebalances, of_series
 from quorum.reports.measures.caveats.fills import of_exchange
-from quorum.reports.measures.caveats.trading import debt_caveats, final_debt, of_trading
+from quorum.reports.measures.caveats.trading import debt_caveats, of_trading
 from quorum.reports.measures.caveats.voters import decided_by, of_cutoffs, of_failures, of_held_texts
 from quorum.reports.measures.closes import Closes
 from quorum.reports.measures.curves import Curve, Falls, Valued
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
-from quorum.reports.measures.equity_marks import Marks, Priced
+from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.large_fills import of_volume
@@ -204,11 +204,8 @@ def read_results(
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
     if not isinstance(first, int):
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
-    own = _own_time(book, watch, closes, facts)
-    whole = tally.marking.marks(book, first, closes.sampled, watch.actions)
-    period = Period(book, closes, own, whole.times, watch.actions)
+    period, whole, marks = _equity_curve(tally, first, closes, facts)
     prices = period.prices
-    marks = own.marks(whole, tally.marking.equity_at(book, own.start, period.sampled, watch.actions))
     start = int(marks.times[0])
     end = int(marks.times[-1])
     stopped_at = watch.halts.stopped_at(start, end)
@@ -225,13 +222,12 @@ def read_results(
     activity = trading.activity(by_bar.values[by_bar.times <= traded_to], exposure, orders, start, traded_to)
     debts = debt_caveats(marks, period.days, book.currency)
     fall = curve.drawdown
-    ends = EquityEnds(marks.equity.item(0), marks.equity.item(-1))
     still_open = OpenTrades.of(book, trading, prices, activity.nets)
     of_log = (*debts, *still_open.caveats, *trading.slippage.caveats())
     has_simulated_fills = _is_simulated(book, facts) and watch.halts.has_traded
     of_figures = assumptions.of_figures(book, trading, curve, has_simulated_fills=has_simulated_fills)
     summary = Summary(
-        **_ended(book, watch, prices, (start, end), ends, orders, votes, facts, of_log),
+        **_ended(book, watch, prices, marks, orders, votes, facts, of_log),
         log=run.log_mode(),
         open_trades=len(trading.open()),
         unrealised_pnl={x.instrument: float(trading.unrealised(x.instrument, prices)) for x in trading.open()},
@@ -251,17 +247,25 @@ def read_results(
     return Results(run, book, period, marks, falls, held, curve, *folds, summary, tally.exposure)
 
 
-def unlogged(
-    book: Book, log: NoLog, watch: TradingWatch, closes: Closes, end: int, equity: float, facts: dict[str, object]
-) -> Unlogged:
-    """Return the summary of a run without a log, which ended at `end` with this equity."""
+def unlogged(log: NoLog, tally: Tally, closes: Closes, facts: dict[str, object]) -> Unlogged:
+    """Return the summary of a run without a log. `tally` has been given its events by `follow_unlogged`."""
     facts = _as_stored(facts)
+    book = tally.book
     orders = log.counts[OrderRequested]
-    own = _own_time(book, watch, closes, facts)
-    span = (max(log.started_at or 0, Priced.of(closes.sampled).first, own.start), end)
-    ends = EquityEnds(float(book.cash), equity)
-    fields = _ended(book, watch, closes.sampled, span, ends, orders, None, facts, final_debt(equity, book.currency))
+    period, _, marks = _equity_curve(tally, log.started_at or 0, closes, facts)
+    debts = debt_caveats(marks, period.days, book.currency)
+    fields = _ended(book, tally.watch, period.prices, marks, orders, None, facts, debts)
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
+
+
+def _equity_curve(tally: Tally, first_clock: int, closes: Closes, facts: dict[str, Any]) -> tuple[Period, Marks, Marks]:
+    """Return the period that a run's figures cover, the equity marks of the whole run, and those of that period."""
+    book = tally.book
+    actions = tally.watch.actions
+    own = _own_time(book, tally.watch, closes, facts)
+    whole = tally.marking.marks(book, first_clock, closes.sampled, actions)
+    period = Period(book, closes, own, whole.times, actions)
+    return period, whole, own.marks(whole, tally.marking.equity_at(book, own.start, period.sampled, actions))
 
 
 def _is_simulated(book: Book, facts: dict[str, Any]) -> bool:
@@ -287,15 +291,16 @@ def _ended(
     book: Book,
     watch: TradingWatch,
     prices: Prices,
-    span: tuple[int, int],
-    equity: EquityEnds,
+    marks: Marks,
     orders: int,
     votes: Decisions | None,
     facts: dict[str, Any],
     first_caveats: Iterable[Caveat],
 ) -> dict[str, Any]:
     """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
-    start, end = span
+    start = marks.times.item(0)
+    end = marks.times.item(-1)
+    equity = EquityEnds(marks.equity.item(0), marks.equity.item(-1))
     questions, models = (votes.questions, votes.models) if votes else (None, None)
     pessimistic_pct = pessimistic_return_pct(equity, facts.get("fill_doubt") or 0.0)
     noted = facts.get("unmodeled", {})
@@ -312,7 +317,7 @@ def _ended(
         *of_percents(book, watch.surprises),
         *first_caveats,
         *of_columns(facts.get("doubted_columns", ())),
-        *of_trading(book, watch, orders, questions, span, is_simulated=is_simulated),
+        *of_trading(book, watch, orders, questions, (start, end), is_simulated=is_simulated),
         *watch.surprises.caveats(book, prices),
         *unmodeled(book, watch, prices, noted, faults, has_texts=has_texts),
         *assumptions.caveats(book, facts.get("unused", {})),

@@ -29,6 +29,7 @@ from quorum.research.experiments.outputs import line_of
 from quorum.research.experiments.plan import drawn
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
+from quorum.research.experiments.swept_record import swept_record
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
 from quorum.research.recall.question_variants import MIN_CASES, Design, RecallPlan, plan_of, read_history
 from quorum.runs.study import check_study_folder, ending_of
@@ -215,7 +216,7 @@ class Contest:
         rows = [row for name in entrants for row in self._rows[name]]
         cassette = asker.cassette if asked_outside(self.field.book) else None
         sources = replace(runner.job(rows[0]).sources, cassette=cassette)
-        return SweptBooks.of(sources.replayed(), [(runner.books[row], runner.outcomes[row].swept_row) for row in rows])
+        return swept_record(sources, [(runner.books[row], runner.outcomes[row].swept_row) for row in rows])
 
     def _excluded(self, results: Results) -> Iterator[tuple[str, str]]:
         """Yield the entrants whose result is not their voters', and why. Silence would win in a falling market."""

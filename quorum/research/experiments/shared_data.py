@@ -14,7 +14,7 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.archive.reader.archive import archived_inputs
 from quorum.market.frame import Floats, Ints
 from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
@@ -65,8 +65,9 @@ class SharedData:
 
     def __init__(self, sources: Sources, book: Book, warm_from_ns: int = 0) -> None:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
-        source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
+        source = sources.opened(book)
         self.frames = list(source.frames())
+        warm_from_ns = max(warm_from_ns, sources.warm_from_ns)
         past = Past(sources.archive, book, sources.start_ns, warm_from_ns, leads_in=sources.leads_in)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)

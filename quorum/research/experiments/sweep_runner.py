@@ -37,6 +37,7 @@ from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
 from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.experiments.sweep_questions import ask_models
+from quorum.research.experiments.swept_record import swept_record
 from quorum.runs.atomic_folder import NewFolder
 from quorum.runs.caveat import Caveat
 from quorum.runs.label import LABEL
@@ -208,7 +209,7 @@ class Sweeper:
             self._study(swept).write(new.path)
             by_rank = sorted(finished, key=lambda each: each[1].rank)
             results = [(book, outcome.swept_row) for book, outcome in by_rank]
-            SweptBooks.of(self._sources.replayed(), results).write(new.path)
+            swept_record(self._sources, results).write(new.path)
             publish_study(new)
         return swept
 

@@ -16,6 +16,7 @@ from quorum.agents.skipping import are_regular_bars, bar_starts_s
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
 from quorum.market.frame import Floats, Frame, Ints
+from quorum.replay.exchange.bar_path import may_have_closed
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.replay.foresight.history import on_local_clock
 from quorum.research.screening.allow_list import NeedsEngineError
@@ -62,6 +63,7 @@ class ScreenedBars:
         self.bar_s = desk.bar_s
         self.clock = desk.instrument_list[0].clock
         self._calendar = desk.instrument_list[0].calendar
+        self._instrument = book.instruments[0]
         self._series = frames[0].series
         self._local_starts: dict[str, Ints] = {}
         self._newest_bars: tuple[int, list[Bar]] = -1, []
@@ -212,8 +214,10 @@ class ScreenedBars:
         return row >= len(self) or bool(delay_ns <= self.pause[row] or delay_ns < self._opening[row])
 
     def may_gap(self, row: int) -> bool:
-        """Return whether the market may have been closed before a row, so that a take-profit gains from a gap."""
-        return bool(not self._calendar or self.pause[row] or not self._calendar.is_open(self.times.item(row - 1) - 1))
+        """Return whether the only market may have been closed before a row, so that a take-profit gains from a gap."""
+        ended_at = self.times.item(row - 1)
+        starts_at = ended_at + self.pause.item(row)
+        return may_have_closed(self._instrument, self._calendar, ended_at, starts_at, self.bar_s * NS_PER_S)
 
     def series(self, name: str, before: float = 0.0) -> Floats:
         """Return a published series as it is known at each close, with `before` until its first value."""

@@ -63,19 +63,13 @@ def of_trading(
         )
 
 
-def final_debt(equity: float, currency: str) -> Iterator[Caveat]:
-    """Yield what the account owes at the end, if anything."""
-    if equity < 0:
-        finding = "The account owes {owed:,.2f} {currency}: its equity ended below zero, because " + PAST_THE_MARGIN
-        yield Caveat.of("debt", finding, owed=-equity, currency=currency)
-
-
 def debt_caveats(marks: Marks, days: TradingDays, currency: str) -> Iterator[Caveat]:
     """Yield what the account owes at the end, or owed during the run."""
     lowest = int(marks.equity.argmin())
     owed = -float(marks.equity[lowest])
     if marks.equity[-1] < 0:
-        yield from final_debt(float(marks.equity[-1]), currency)
+        finding = "The account owes {owed:,.2f} {currency}: its equity ended below zero, because " + PAST_THE_MARGIN
+        yield Caveat.of("debt", finding, owed=-float(marks.equity[-1]), currency=currency)
     elif owed > 0:
         day = formats.day(days.date_of(marks.times, lowest) * NS_PER_DAY)
         finding = (

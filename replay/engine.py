@@ -155,6 +155,7 @@ class Engine:
         self._frames = iter(frames)
         for frame in iter(self._next_frame, None):
             self.desk.series = frame.series
+            self.exchange.preview(frame)
             self._start(frame.observed_at.item(0))
             self._run_frame(frame)
             yield frame

@@ -65,6 +65,9 @@ class Exchange(Protocol):
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Cancel an order and return the resulting events."""
 
+    def preview(self, frame: Frame) -> None:
+        """Prepare `watch` for the rows of a frame. It affects no order."""
+
     def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the first row in [lo, hi) that may affect a working order, or `hi`."""
 

@@ -172,7 +172,9 @@ def _altered(market: Frame, cut: int) -> Frame:
     prices = np.select([market.kind == BAR, market.kind == QUOTE], [4, 2], 1)
     factors = np.random.default_rng(cut).uniform(0.98, 1.02, (len(market), 1))
     values[cut:] *= np.where(np.arange(values.shape[1]) < prices[:, None], factors, 1.0)[cut:]
-    return Frame(market.instruments, *market.columns[:-1], values, market.ids, market.series, market.depth)
+    return Frame(
+        market.instruments, *market.columns[:-1], values, market.ids, market.series, market.depth, market.spreads
+    )
 
 
 def _until(events: Sequence[Event], at: int) -> list[Event]:

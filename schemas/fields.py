@@ -185,6 +185,9 @@ MAX_LEVELS = 100
 """Maximum number of price levels on each side of a quote, including the best."""
 MAX_DEPTH_ITEMS = 4 * (MAX_LEVELS - 1)
 Depth = Annotated[tuple[SizeOrZero, ...], Meta(max_length=MAX_DEPTH_ITEMS, extra={"items": MAX_DEPTH_ITEMS})]
+BAR_PRICES = 4
+"""Number of a bar's prices: open, high, low and close."""
+Spreads = Annotated[tuple[SizeOrZero, ...], Meta(max_length=BAR_PRICES, extra={"items": BAR_PRICES})]
 MAX_PARTS = 5_000
 PARTS = Meta(max_length=MAX_PARTS, extra={"items": MAX_PARTS})
 """Limits the number of parts in a question."""

@@ -13,6 +13,7 @@ import pyarrow as pa
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, MAX_CLOCK_SKEW_NS
 from quorum.schemas.fields import (
     ANY_FLOAT,
+    BAR_PRICES,
     FUNDING_RATE,
     MAX_DEPTH_ITEMS,
     POSITIVE_INT,
@@ -122,6 +123,23 @@ def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None
             broken &= ~signed() | check.broken({check.field: -column})
         if broken.any():
             yield check, broken
+
+
+def spreads_of(bars: pa.Table) -> Floats:
+    """Return the column `spreads` as float64[bars, 4]: zeros for a bar without any, and NaN for too few or too many."""
+    column = bars["spreads"].combine_chunks()
+    lengths = column.value_lengths().fill_null(0).to_numpy()
+    is_stated = lengths == BAR_PRICES
+    spreads = np.zeros((len(bars), BAR_PRICES))
+    spreads[lengths > 0] = np.nan
+    spreads[is_stated] = column.filter(is_stated).flatten().to_numpy(zero_copy_only=False).reshape(-1, BAR_PRICES)
+    return spreads
+
+
+def bad_spreads(spreads: Floats) -> Mask:
+    """Return the rows of `spreads_of` that a `BarClosed` would refuse."""
+    broken: Mask = ~((spreads >= SIZE_OR_ZERO.low) & (spreads <= SIZE_OR_ZERO.high)).all(axis=1)
+    return broken
 
 
 def bad_depth(quotes: pa.Table) -> Mask:

@@ -77,6 +77,9 @@ the aggressor's: 1 buy, -1 sell, 0 unknown; `event` is the canonical JSON of a w
 """
 DEPTH = pa.field("depth", pa.list_(pa.float64()))
 """A further column of quotes, null for one without depth. A file has it only if one of its quotes has depth."""
+SPREADS = pa.field("spreads", pa.list_(pa.float64()))
+"""Likewise a further column of bars: `BarClosed.spreads`."""
+OPTIONAL_LISTS = DEPTH.name, SPREADS.name
 
 TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "ticks", "quotes": "ticks"}
 """Topic folder by kind of file."""
@@ -88,22 +91,21 @@ DAY = "year=%Y/month=%m/day=%d"
 HOUR = "year=%Y/month=%m/day=%d/hour=%H"
 
 
-def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
-    """Add the column of order-book depth to the schema of quotes, unless `rows` lack it.
+def with_optional(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
+    """Add `DEPTH` to the schema of quotes, and `SPREADS` to that of bars, unless `rows` lack that column.
 
     Other schemas are unchanged.
     """
-    has_depth = schema.get_field_index("bid") >= 0 and (rows is None or DEPTH.name in rows.column_names)
-    return schema.append(DEPTH) if has_depth else schema
+    for required, optional in (("bid", DEPTH), ("interval_ns", SPREADS)):
+        if schema.get_field_index(required) >= 0 and (rows is None or optional.name in rows.column_names):
+            return schema.append(optional)
+    return schema
 
 
 def joined(tables: Sequence[pa.Table]) -> pa.Table:
-    """Concatenate tables of one type of data.
-
-    If only some have the column of order-book depth, the others get nulls.
-    """
-    has_depth = any(table.schema.get_field_index(DEPTH.name) >= 0 for table in tables)
-    return pa.concat_tables(tables, promote_options="default" if has_depth else "none")
+    """Concatenate tables of one type of data. If only some have an optional column, the others get nulls."""
+    has_optional = any(table.schema.get_field_index(name) >= 0 for table in tables for name in OPTIONAL_LISTS)
+    return pa.concat_tables(tables, promote_options="default" if has_optional else "none")
 
 
 def folder_of(at_ns: int, period: str) -> str:
@@ -157,7 +159,7 @@ def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:
 
 
 def _conform(kind: str, table: pa.Table) -> pa.Table:
-    schema = with_depth(SCHEMAS[kind], table)
+    schema = with_optional(SCHEMAS[kind], table)
     missing = [name for name in schema.names if name not in table.column_names]
     if missing:
         raise ArchiveError(f"{kind}: column {', '.join(missing)} is missing")
@@ -225,8 +227,9 @@ def encoded(table: pa.Table) -> bytes:
     Differences and dictionary-encoded numbers stay uncompressed, which makes them twice as fast to read. A clean tick
     needs no decompression, and a small file avoids starting zstd, which takes 20 µs per column.
     """
-    if DEPTH.name in table.column_names and table[DEPTH.name].null_count == len(table):
-        table = table.drop_columns(DEPTH.name)
+    for name in OPTIONAL_LISTS:
+        if name in table.column_names and table[name].null_count == len(table):
+            table = table.drop_columns(name)
     integers = {field.name for field in table.schema if field.type == pa.int64() and field.name not in REPEATED}
     if "key" in table.column_names:
         key = table["key"].combine_chunks()
@@ -235,11 +238,12 @@ def encoded(table: pa.Table) -> bytes:
             table = table.set_column(table.schema.names.index("key"), "key", key)
     repeated = [field.name for field in table.schema if field.name in REPEATED or _repeats(table[field.name])]
     small = integers | {"key", "interval_ns", "side"} | {name for name in repeated if table[name].type == pa.float64()}
+    stored_names = *table.column_names, *(f"{name}.list.element" for name in OPTIONAL_LISTS)
     file = pa.BufferOutputStream()
     pq.write_table(
         with_events_as(table, pa.string()),
         file,
-        compression={name: "none" if name in small else "zstd" for name in (*table.column_names, "depth.list.element")},
+        compression={name: "none" if name in small else "zstd" for name in stored_names},
         row_group_size=ROW_GROUP_ROWS,
         use_dictionary=repeated,
         column_encoding=dict.fromkeys(sorted(integers), "DELTA_BINARY_PACKED"),

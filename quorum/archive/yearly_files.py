@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from quorum.archive import lazy_compute as pc
 from quorum.archive.column_checks import Ints
-from quorum.archive.layout import SCHEMAS, encoded
+from quorum.archive.layout import SCHEMAS, encoded, joined, with_optional
 from quorum.archive.parquet import read_parquet
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.files.locks import lock_file
@@ -36,7 +36,7 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
     order = [(name, "ascending") for name in ("observed_at", "key", "number" if kind == "bars" else "id", "source")]
     store = FolderStore(root)
     replaced = pa.array([*tables, *gone], pa.string())
-    new = pa.concat_tables([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
+    new = joined([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
     sources = np.repeat(np.arange(len(tables)), [len(each) for each in tables.values()])
     years = pc.year(new["observed_at"].cast(pa.timestamp("ns"))).to_numpy()
     places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in _distinct(years)}
@@ -53,13 +53,22 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
             rows = new.take(own).append_column("source", replaced.take(sources[own]))
             counts.update(replaced.take(_distinct(sources[own])).to_pylist())
             if key in known:
-                old = read_rows(store, key, plain.names).cast(plain)
-                rows = pa.concat_tables([rows, old.filter(pc.invert(pc.is_in(old["source"], replaced)))])
-            files[key] = encoded(rows.sort_by(order).cast(stored)) if len(rows) else b""
+                old = _conformed(read_rows(store, key), plain, f"{store.where}/{key}")
+                rows = joined([rows, old.filter(pc.invert(pc.is_in(old["source"], replaced)))])
+            files[key] = encoded(_conformed(rows.sort_by(order), stored, key)) if len(rows) else b""
         store.put_all([(key, data) for key, data in files.items() if data])
         for key in (key for key, data in files.items() if not data):
             store.delete(key)
     return counts
+
+
+def _conformed(rows: pa.Table, schema: pa.Schema, place: str) -> pa.Table:
+    """Return rows in the columns of a schema, and the optional one if they have it. Raises ArchiveError."""
+    schema = with_optional(schema, rows)
+    try:
+        return rows.select(schema.names).cast(schema)
+    except KeyError, pa.ArrowException:
+        raise ArchiveError(f"{place}: cannot be read; remove it") from None
 
 
 def _distinct(numbers: Ints) -> Ints:

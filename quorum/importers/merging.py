@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from quorum.archive import lazy_compute as pc
 from quorum.archive.column_checks import Mask
-from quorum.archive.layout import MARKET_KINDS, SCHEMAS, by_value, joined, with_depth, write
+from quorum.archive.layout import MARKET_KINDS, SCHEMAS, by_value, joined, with_optional, write
 from quorum.archive.yearly_files import read_rows
 from quorum.connectors.store.protocol import Store
 
@@ -23,7 +23,7 @@ _SUBDIVIDED_BY = {"series": "name", "actions": "action"}
 
 def plain(kind: str, table: pa.Table) -> pa.Table:
     """Return rows in the archive's columns, with their keys as text. A table without rows may lack the columns."""
-    stored = with_depth(SCHEMAS[kind], table)
+    stored = with_optional(SCHEMAS[kind], table)
     schema = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))
     return table.select(schema.names).cast(schema) if len(table) else schema.empty_table()
 

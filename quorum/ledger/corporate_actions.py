@@ -121,4 +121,5 @@ def per_shares(frame: Frame, shares: Floats) -> Frame:
         rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))
         values[rows, prices] *= shares[rows, None]
         values[rows, sizes] /= shares[rows, None]
-    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series)
+    spreads = None if frame.spreads is None else frame.spreads * shares[:, None]
+    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series, spreads=spreads)

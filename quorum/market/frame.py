@@ -8,13 +8,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, compress, repeat
 from operator import attrgetter
-from typing import Literal, NamedTuple, override
+from typing import Literal, NamedTuple, cast, override
 
 import numpy as np
 import numpy.typing as npt
 
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.fields import BAR_PRICES
 
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
@@ -73,6 +74,13 @@ def joined_depth(parts: Sequence[tuple[Depths | None, int]]) -> Depths | None:
     return np.concatenate([np.full(rows, b"", object) if depth is None else depth for depth, rows in parts])
 
 
+def joined_spreads(parts: Sequence[tuple[Floats | None, int]]) -> Floats | None:
+    """Concatenate the bars' spreads of consecutive batches of market events, each given with its number of rows."""
+    if all(spreads is None for spreads, _ in parts):
+        return None
+    return np.concatenate([np.zeros((rows, BAR_PRICES)) if spreads is None else spreads for spreads, rows in parts])
+
+
 class Columns(NamedTuple):
     """The numeric arrays of a `Frame`, which is a batch of market events with one row per event."""
 
@@ -106,7 +114,8 @@ class Frame:
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
     series: an archive's series by name, shared by its frames. They are read only up to each bar.
     depth: see `Depths`; None stands for no depth in any row.
-    columns: the numeric arrays above, in that order.
+    spreads: float64[n, 4], each bar's `BarClosed.spreads`, or zeros if it has none; None if no row has any.
+    columns: the numeric arrays from `kind` to `values`, in that order.
     """
 
     __slots__ = (
@@ -120,6 +129,7 @@ class Frame:
         "observed_at",
         "occurred_at",
         "series",
+        "spreads",
         "values",
     )
 
@@ -135,6 +145,7 @@ class Frame:
         ids: tuple[str, ...] = (),
         series: Mapping[str, Published] | None = None,
         depth: Depths | None = None,
+        spreads: Floats | None = None,
     ) -> None:
         """Take valid columns in journal order. A column is copied only if it has another type or layout."""
         self.instruments = instruments
@@ -147,6 +158,7 @@ class Frame:
         self.ids = ids
         self.series = series or {}
         self.depth = depth
+        self.spreads = spreads
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)
 
     def __len__(self) -> int:
@@ -163,12 +175,15 @@ class Frame:
         ids = tuple(chain.from_iterable(part.ids or ("",) * len(part) for part in parts)) if has_ids else ()
         series = parts[-1].series
         depth = joined_depth([(part.depth, len(part)) for part in parts])
-        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, series, depth)
+        spreads = joined_spreads([(part.spreads, len(part)) for part in parts])
+        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, series, depth, spreads)
 
     def cut(self, lo: int, hi: int) -> Frame:
         """Return rows [lo, hi) as a frame."""
         kind, instrument, number, occurred_at, observed_at = (column[lo:hi] for column in self.columns[:-1])
-        rest = self.values[lo:hi], self.ids[lo:hi], self.series, None if self.depth is None else self.depth[lo:hi]
+        depth = None if self.depth is None else self.depth[lo:hi]
+        spreads = None if self.spreads is None else self.spreads[lo:hi]
+        rest = self.values[lo:hi], self.ids[lo:hi], self.series, depth, spreads
         return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, *rest)
 
     def rows(self, lo: int = 0, hi: int | None = None) -> Iterator[Row]:
@@ -185,6 +200,11 @@ class Frame:
     def depth_of(self, row: int) -> tuple[float, ...]:
         """Return a quote's order book below the best level, as bid, ask, bid size and ask size per level; or `()`."""
         return () if self.depth is None else tuple(np.frombuffer(self.depth[row]).tolist())
+
+    def spreads_of(self, row: int) -> tuple[float, ...]:
+        """Return a bar's spreads at its open, high, low and close; or `()` if it has none."""
+        spreads = () if self.spreads is None else tuple(self.spreads[row].tolist())
+        return spreads if any(spreads) else ()
 
     def id(self, row: int) -> str:
         """Return the id of the event in row `row`."""
@@ -214,6 +234,7 @@ class Frame:
                 close=values[3],
                 volume=values[4],
                 interval_ns=int(values[5]),
+                spreads=self.spreads_of(row),
             )
         if kind == TRADE:
             return TradeTicked(
@@ -265,6 +286,7 @@ class EventFrame(Frame):
         self.occurred_at = np.fromiter([event.occurred_at for event in events], np.int64, count)
         self.observed_at = np.fromiter([event.observed_at for event in events], np.int64, count)
         self.values = _values_of(events, self.kind)
+        self.spreads = _spreads_of(events, self.kind)
 
     def __getattr__(self, name: str) -> object:
         """Fill in the remaining columns when the first of them is read. Python calls this only for an unset one."""
@@ -317,6 +339,16 @@ def _values_of(events: Sequence[Event], kinds: Ints) -> Floats:
             numbers = map(_SIGNS.__getitem__, items) if field == "side" else items
             values[rows, column] = np.fromiter(numbers, np.float64, count)
     return values
+
+
+def _spreads_of(events: Sequence[Event], kinds: Ints) -> Floats | None:
+    """Return the spreads of each market event's row, or None if no bar has any."""
+    spreads: Floats | None = None
+    for row in np.flatnonzero(kinds == BAR).tolist():
+        if stated := cast("BarClosed", events[row]).spreads:
+            spreads = np.zeros((len(events), BAR_PRICES)) if spreads is None else spreads
+            spreads[row] = stated
+    return spreads
 
 
 def _depths_of(events: Sequence[Event]) -> Depths | None:

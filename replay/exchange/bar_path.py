@@ -85,7 +85,10 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None, ins
     else:
         may_gap = calendar is not None and calendar.closes_at(previous_at) <= occurred_at
     is_coarse = kind == TRADE and is_quoted(seen, occurred_at)
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, seen.last_price)
+    spreads = () if frame.spreads is None else frame.spreads_of(row)
+    return Moment(
+        kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, seen.last_price, spreads
+    )
 
 
 def may_have_closed(

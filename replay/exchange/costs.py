@@ -28,9 +28,10 @@ from quorum.ledger.money import (
     subtract,
     to_tick,
 )
-from quorum.market.frame import BAR, QUOTE, TRADE
+from quorum.market.frame import BAR, TRADE
 from quorum.replay.exchange.fill_check import check_fill
 from quorum.replay.exchange.matching import Hit, Liquidity
+from quorum.replay.exchange.quoted_bars import side_of
 from quorum.replay.exchange.state import ASK_SIZE, BAR_VOLUME, BID_SIZE, HIGH, LOW, SIZE, Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN
@@ -153,8 +154,8 @@ class Costs:
 
     def doubt(self, order: Working, hit: Hit, bar: Moment, at: int) -> float:
         """Return how much worse per unit an order's fill on a bar would be under pessimistic assumptions."""
-        extreme = HIGH if order.request.side == "buy" else LOW
-        worst = bar.values[extreme] if hit.worst is None else hit.worst
+        buys = order.request.side == "buy"
+        worst = side_of(bar, buys=buys).values[HIGH if buys else LOW] if hit.worst is None else hit.worst
 
         # A stop gets the worst price of the minute in which it was triggered.
         if hit.phase != "open" and order.request.order_type == "stop":
@@ -162,7 +163,7 @@ class Costs:
             pct = overrun_pct(100.0, bar.occurred_at - bar.starts_at)
             feared = self._slipped(order, _overrun(hit.price, worst, pct), tick)
             worse = float(subtract(feared, self._slipped(order, self.reached(hit), tick)))
-            return max(worse if order.request.side == "buy" else -worse, 0.0)
+            return max(worse if buys else -worse, 0.0)
         if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
             return 0.0
 
@@ -230,7 +231,7 @@ class Costs:
     def cost(self, order: Working, quantity: Decimal, price: Decimal, hit: Hit, row: Moment) -> Decimal:
         """Return what the next fill of a purchase would cost with its fee, in the quote currency."""
         notional = multiply(multiply(price, quantity), self.instrument.multiplier)
-        deal = FillTerms("buy", quantity, notional, hit.liquidity, row.kind == QUOTE)
+        deal = FillTerms("buy", quantity, notional, hit.liquidity, row.is_quoted)
         return add(notional, self.fee(deal, replace(order)))  # a copy, because `fee` notes the commission on it
 
     def affordable(

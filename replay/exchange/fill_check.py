@@ -17,12 +17,14 @@ def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, t
     """Raise StoppedError if a fill is better than any market price, or worse than slippage and one tick explain."""
     request = order.request
     shown = row.values[: _PRICES[row.kind]]
+    buys = request.side == "buy"
+    sign = 1.0 if buys else -1.0
+    if row.spreads:
+        shown = [midpoint + sign * spread / 2 for midpoint, spread in zip(shown, row.spreads, strict=True)]
     low = min(shown)
     high = max(shown)
 
     # A sale's prices are negated, so that higher is worse on both sides.
-    buys = request.side == "buy"
-    sign = 1.0 if buys else -1.0
     best = low if buys else -high
     worst = high if buys else -low
     if request.order_type in ("limit", "take_profit"):  # it may get only its own price when the market jumps past that

@@ -19,7 +19,7 @@ from quorum.ledger.corporate_actions import DELISTED, NO_LOT_LEFT, price_after_s
 from quorum.ledger.money import ONE, ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
 from quorum.ledger.order_states import NOT_RESTING
 from quorum.ledger.triggers import level_of
-from quorum.market.frame import BAR, QUOTE
+from quorum.market.frame import BAR
 from quorum.replay.exchange.bar_path import Stretch, Way, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import FillTerms
@@ -46,6 +46,7 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
+from quorum.replay.exchange.quoted_bars import side_of
 from quorum.replay.exchange.state import (
     BAR_VOLUME,
     CLOSE,
@@ -77,6 +78,7 @@ from quorum.schemas.events.execution import (
     OrderRequested,
     Side,
 )
+from quorum.schemas.fields import BAR_PRICES
 
 STOPPED = "its stop or take-profit was reached"
 CLOSED = "the position that it would add to was closed"
@@ -210,6 +212,7 @@ class Listing:
         seen = self._clearing.tape.read_one(self.index)
         seen.last_price *= action.factor
         seen.previous_close *= action.factor
+        seen.last_spread *= action.factor
 
         events = list[Event]()
         if action.action == "split":
@@ -313,11 +316,14 @@ class Listing:
         # The last bar is rebuilt with unlimited volume, as if all of it happened when the order arrives.
         at = order.active_at
         values = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)]
-        bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
+        spreads = (seen.last_spread,) * BAR_PRICES if seen.last_spread else ()
+        bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False, spreads=spreads)
+        price = side_of(bar, buys=order.request.side == "buy").values[CLOSE]
+        hit = Hit(price, "close", half_spread=price - seen.last_price)
 
         events = list[Event]()
         self._traded = {}
-        self._trade(order, Hit(seen.last_price, "close"), bar, (at, at + self._latency_ns), events, ignores_volume=True)
+        self._trade(order, hit, bar, (at, at + self._latency_ns), events, ignores_volume=True)
         return events
 
     def end_on_time(self, order: Working) -> list[Event]:
@@ -533,7 +539,7 @@ class Listing:
 
             # A liquidation on the way to the order's price comes first, and may end the order.
             if self._is_contract:
-                reached = stretch.end if stretch.start == stretch.end else float(self._costs.reached(hit))
+                reached = stretch.end if stretch.start == stretch.end else self._midpoint_reached(hit)
                 events += self._liquidate(waiting, moment, Stretch(stretch.phase, stretch.start, reached))
                 if order.request.id not in self.held.orders:
                     continue
@@ -544,19 +550,23 @@ class Listing:
                 # A stop entry fills beyond its trigger. The prices in between came before its position, so they count
                 # for all orders but its own stop and take-profit.
                 if hit.worst is not None and order.request.role == "entry":
-                    entered[order.request.id] = float(self._costs.reached(hit))
+                    entered[order.request.id] = self._midpoint_reached(hit)
 
             if stretch.phase == "inside":
-                stretch = Stretch(stretch.phase, hit.price, stretch.end, stretch.extreme)
+                stretch = Stretch(stretch.phase, hit.price - hit.half_spread, stretch.end, stretch.extreme)
             elif stretch.phase == "close" and hit.liquidity == "maker":
                 # A limit that arrived inside the bar may have filled before the extreme, so its stop must meet that.
                 protective = [each for each in waiting if each.request.protects == order.request.id]
                 waiting[:] = [each for each in waiting if each not in protective]
-                self._follow(protective, moment, beyond(moment, hit.price), events)
+                self._follow(protective, moment, beyond(moment, hit.price - hit.half_spread), events)
             waiting[:] = [each for each in waiting if each.request.id in self.held.orders]  # it may have ended others
 
         if self._is_contract:
             events += self._liquidate(waiting, moment, stretch)
+
+    def _midpoint_reached(self, hit: Hit) -> float:
+        """Return how far a row's path has come when an order fills."""
+        return float(self._costs.reached(hit)) - hit.half_spread
 
     def _liquidate(
         self, waiting: list[Working], moment: Moment, stretch: Stretch, *, is_last: bool = False
@@ -672,7 +682,7 @@ class Listing:
 
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
-            deal = FillTerms(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
+            deal = FillTerms(request.side, quantity, notional, hit.liquidity, moment.is_quoted)
             fill = self._fill(order, hit, deal, price, moment, times)
             if not self._instrument.same_day_sale and request.side == "buy":
                 self._note_purchase(quantity, self._day_of(hit, moment))

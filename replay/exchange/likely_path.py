@@ -59,21 +59,22 @@ def likely_way(account: InstrumentAccount, orders: list[Working], bar: Moment, c
 
     # The second is whether the price has turned back after the entry, as far as the exit that waits there.
     entry, hit = found
+    entered = hit.price - hit.half_spread
     levels = _exit_levels(entry, hit, orders, costs)
-    back = _nearest(levels, hit.price, behind)
-    onward = _nearest(levels, hit.price, ahead)
+    back = _nearest(levels, entered, behind)
+    onward = _nearest(levels, entered, ahead)
     if back is None:
         return ahead_first if opposite else None
     if onward is not None and not entry.request.is_stop_entry:  # the stop of a limit entry lies onward
         return ahead_first
 
-    probability = chance(bar, [Visit(back, onward)], given=[Visit(hit.price, opposite)])
+    probability = chance(bar, [Visit(back, onward)], given=[Visit(entered, opposite)])
     has_turned = _decide(account, "stop" if entry.request.is_stop_entry else "take_profit", probability)
     if onward is None:
         return ahead_first if has_turned or opposite else way_through(first, behind, ahead, last)
 
     # The price turns between the entry's fill and the take-profit. Where it does is invented, so it sets no price.
-    turn = (float(costs.reached(hit)) + onward) / 2
+    turn = (float(costs.reached(hit)) - hit.half_spread + onward) / 2
     turning = Stretch("inside", first, turn, extreme=ahead), *way_through(turn, behind, ahead, last)
     return turning if has_turned else ahead_first
 
@@ -84,17 +85,17 @@ def _level_hit(orders: list[Working], bar: Moment, extreme: float) -> float | No
     if found is None:
         return None
     _, hit = found
-    return hit.price
+    return hit.price - hit.half_spread
 
 
 def _exit_levels(entry: Working, hit: Hit, orders: list[Working], costs: Costs) -> list[float]:
-    """Return where an entry's stops and take-profits would lie after its fill."""
+    """Return where an entry's stops and take-profits would lie on the bar's path after its fill."""
     price = costs.reached(hit)
     if entry.request.is_stop_entry:
         price = multiply(price, costs.factor[entry.request.side])
     own = [each.request for each in orders if each.request.protects == entry.request.id]
     levels = (level_of(each, price, costs.instrument.tick_size) for each in own)
-    return [float(level) for level in levels if level is not None]
+    return [float(level) + hit.half_spread for level in levels if level is not None]  # they meet the other side
 
 
 def _nearest(levels: list[float], start: float, end: float) -> float | None:

@@ -9,11 +9,13 @@ from math import ceil, inf, nextafter
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.ledger.triggers import waits_above
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.bar_path import Phase, Stretch, next_bar
+from quorum.replay.exchange.quoted_bars import midpoint_at, side_of, stretch_on_side
 from quorum.replay.exchange.state import ASK, BID, HIGH, LOW, PRICE, Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -42,6 +44,8 @@ class Hit(msgspec.Struct, frozen=True, gc=False):
     """For a stop that was triggered inside a bar: the bar's worst price beyond the trigger."""
     bar_ns: int = 0
     """Length of that bar."""
+    half_spread: float = 0.0
+    """In a bar with a bid and an ask: `price` less the midpoint, which is its place on the bar's path."""
 
 
 def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
@@ -144,7 +148,7 @@ def first_hit(
         if is_market_or_limit and stretch.phase != "inside":
             return order, hit
 
-        distance = abs(hit.price - stretch.start) if stretch.phase == "inside" else 0.0
+        distance = abs(hit.price - hit.half_spread - stretch.start) if stretch.phase == "inside" else 0.0
         turn = distance, is_market_or_limit, rank
         if turn < first_turn:
             first = (order, hit)
@@ -155,6 +159,11 @@ def first_hit(
 def match(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
     """Return where an active order fills on one stretch of a bar's price path, or None if it does not."""
     buys = order.request.side == "buy"
+    if moment.spreads:
+        side = side_of(moment, buys=buys)
+        hit = match(order, side, stretch_on_side(stretch, moment, side))
+        return hit and replace(hit, half_spread=hit.price - midpoint_at(hit.price, stretch, moment, side))
+
     phase = stretch.phase
     start = stretch.start
     end = stretch.end
@@ -207,8 +216,8 @@ def match(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
 def stays_marketable(order: Working, moment: Moment) -> bool:
     """Return whether a limit order could fill throughout a bar or tick: no price there is worse than its limit."""
     if order.request.side == "buy":
-        return moment.values[_WORST_FOR_BUY[moment.kind]] <= order.level
-    return moment.values[_WORST_FOR_SALE[moment.kind]] >= order.level
+        return side_of(moment, buys=True).values[_WORST_FOR_BUY[moment.kind]] <= order.level
+    return side_of(moment, buys=False).values[_WORST_FOR_SALE[moment.kind]] >= order.level
 
 
 def would_lose(entry: Working, protective: Working, hit: Hit, moment: Moment, price: float) -> bool:
@@ -219,7 +228,7 @@ def would_lose(entry: Working, protective: Working, hit: Hit, moment: Moment, pr
     elif is_stop and moment.kind == QUOTE:  # after a buy, what counts is the price at which one could sell
         price = moment.values[BID if entry.request.side == "buy" else ASK]
     elif is_stop:
-        price = hit.price
+        price = hit.price - 2 * hit.half_spread
     return price >= protective.level if waits_above(protective.request) else price <= protective.level
 
 
@@ -240,3 +249,10 @@ def tightened(bounds: Prices, order: Working) -> Prices:
     if buys:
         return (level, sell_below, buy_above, sell_above) if level > buy_below else bounds
     return (buy_below, sell_below, buy_above, level) if level < sell_above else bounds
+
+
+def widened(bounds: Prices, half_spread: float) -> Prices:
+    """Return bounds that a bar's midpoints reach whenever its bids or asks reach the given ones."""
+    buy_below, sell_below, buy_above, sell_above = bounds
+    margin = 1.01 * half_spread  # a little more, since a bid or an ask is rounded
+    return buy_below + margin, sell_below + margin, buy_above - margin, sell_above - margin

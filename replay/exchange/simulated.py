@@ -24,7 +24,7 @@ from quorum.replay.exchange.funds import Funds
 from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.margin_call import MarginCall
 from quorum.replay.exchange.market_rules import in_units
-from quorum.replay.exchange.matching import Prices, tightened
+from quorum.replay.exchange.matching import Prices, tightened, widened
 from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, columns_of, empty_state
 from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
@@ -55,6 +55,9 @@ class SimulatedExchange:
         self.latency_ns = book.venue.latency_ms * NS_PER_MS
         """How long an order takes to the venue, and an answer back to the book."""
         self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
+        self._half_spreads = [0.0] * len(book.instruments)
+        """The widest so far in each instrument's bars. An order is watched from that far away."""
+        self._previewed: Frame | None = None
         self._start(empty_state([instrument.id for instrument in book.instruments]))
 
     def _start(self, state: ExchangeState) -> None:
@@ -171,6 +174,8 @@ class SimulatedExchange:
             self._with_orders.discard(index)
 
         bounds = self._margin_call.narrowed(index, bounds)
+        if half_spread := self._half_spreads[index]:
+            bounds = widened(bounds, half_spread)
         buy_below, sell_below, buy_above, sell_above = bounds
         below = max(buy_below, sell_below)
         above = min(buy_above, sell_above)
@@ -334,8 +339,20 @@ class SimulatedExchange:
 
     # Market data
 
+    def preview(self, frame: Frame) -> None:
+        """Widen `watch` for the spreads of a frame's bars, whose bid or ask reaches an order before their midpoint."""
+        if frame.spreads is None or frame is self._previewed:
+            return
+        self._previewed = frame
+        widest = np.array(self._half_spreads)
+        np.maximum.at(widest, frame.instrument, 0.5 * frame.spreads.max(axis=1))
+        for index in np.flatnonzero(widest > self._half_spreads).tolist():
+            self._half_spreads[index] = widest.item(index)
+            self._refresh(self._listings[index])
+
     def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
+        self.preview(frame)
         if not (self._with_orders or self._clearing.watched or self._margin_call.levels or self._carry.awaits_row):
             return hi
         return first_touch(self.watch, frame, lo, hi)

@@ -13,7 +13,7 @@ import numpy as np
 from quorum.agents.state.snapshot import NEVER, Reindex
 from quorum.ledger.money import ZERO, add, subtract
 from quorum.ledger.position import BookedPosition
-from quorum.market.frame import BAR
+from quorum.market.frame import BAR, QUOTE
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 
@@ -47,6 +47,13 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     it `may_have_closed`."""
     price_before: float = 0.0
     """The last price before it; 0 if there is none."""
+    spreads: tuple[float, ...] = ()
+    """Those of a bar with a bid and an ask; see `quoted_bars`."""
+
+    @property
+    def is_quoted(self) -> bool:
+        """Whether an order fills at a bid or an ask, and so pays the spread in its price."""
+        return self.kind == QUOTE or bool(self.spreads)
 
 
 class Working(msgspec.Struct, eq=False, gc=False):
@@ -220,6 +227,8 @@ class Seen(msgspec.Struct, gc=False):
     """Last price of the trading day before that of the last row; 0 if unknown. Kept for price limits only."""
     next_day_at: int = 0
     """When the next trading day begins, at which `previous_close` changes."""
+    last_spread: float = 0.0
+    """The spread at the close of the last row, if that is a bar with a bid and an ask."""
 
 
 def columns_of(seen: Sequence[Seen]) -> list[np.ndarray]:

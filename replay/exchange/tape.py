@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Ints
-from quorum.replay.exchange.state import ASK, BID, INTERVAL_NS, PRICE, RANGE, VOLUME, Seen
+from quorum.replay.exchange.state import ASK, BID, CLOSE, INTERVAL_NS, PRICE, RANGE, VOLUME, Seen
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 
 QUOTE_TIMEOUT_NS = NS_PER_MIN
@@ -138,6 +138,7 @@ class Tape:
         seen.last_at = at
         seen.next_at = at + length_ns
         seen.last_bar = values[:3]
+        seen.last_spread = 0.0 if frame.spreads is None else frame.spreads.item(row, CLOSE)
 
 
 def _newest_at(seen: list[Seen]) -> int:

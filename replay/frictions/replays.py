@@ -9,7 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from quorum.ledger.money import ZERO, add, divide, exact, to_tick
+from quorum.ledger.money import ZERO, add, divide, exact, subtract, to_tick
 from quorum.market.frame import QUOTE, Frame
 from quorum.replay.cassette.gateway import as_answer_to
 from quorum.replay.cassette.recorded import Verdict
@@ -65,7 +65,7 @@ class FrictionRerun(Rerun):
         return self._given[moment]
 
     def market(self, frame: Frame) -> None:
-        self.has_quotes |= QUOTE in frame.kind
+        self.has_quotes |= QUOTE in frame.kind or frame.spreads is not None
 
     def journal(self, event: Event) -> None:
         super().journal(event)
@@ -105,4 +105,6 @@ class _AtTheMiddle(Costs):
     def price(self, order: Working, hit: Hit, row: Moment, at: int, /) -> Decimal:
         if row.kind == QUOTE and order.request.order_type in ("market", "stop"):
             return to_tick(divide(add(exact(row.values[0]), exact(row.values[1])), 2), None)
+        if hit.half_spread and order.request.order_type in ("market", "stop"):
+            return to_tick(subtract(self.reached(hit), exact(hit.half_spread)), None)
         return super().price(order, hit, row, at)

@@ -9,10 +9,22 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.currencies import may_be_negative
-from quorum.schemas.fields import PRICE, Depth, FundingRate, MarketPrice, Name, PositiveInt, Size, SizeOrZero
+from quorum.schemas.fields import (
+    BAR_PRICES,
+    PRICE,
+    Depth,
+    FundingRate,
+    MarketPrice,
+    Name,
+    PositiveInt,
+    Size,
+    SizeOrZero,
+    Spreads,
+)
 
 FUNDING = "funding"
 BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with falling bids and rising asks"
+BAD_SPREADS = "is not the ask less the bid at the open, the high, the low and the close"
 _UNKNOWN: Final = "unknown"
 MAX_OUTSIDE_FACTOR = 2
 """An open or a close above this multiple of its bar's high, or below the low divided by it, is taken for an error."""
@@ -125,6 +137,9 @@ class BarClosed(Event, frozen=True, kw_only=True):
     """Volume traded, in base units."""
     interval_ns: PositiveInt
     """Length of the bar, in nanoseconds. It must be a whole number of seconds."""
+    spreads: Spreads = ()
+    """The ask less the bid at the open, the high, the low and the close, if the source has both sides. The prices are
+    then midpoints, and simulated orders fill half a spread away from them."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Return (field, reason) if the bar is inconsistent, and otherwise None.
@@ -139,6 +154,8 @@ class BarClosed(Event, frozen=True, kw_only=True):
                 return field, f"{field} {price} lies outside low to high"
         if self.interval_ns % NS_PER_S:
             return "interval_ns", f"{self.interval_ns} ns is not a whole number of seconds"
+        if self.spreads and len(self.spreads) != BAR_PRICES:
+            return "spreads", BAD_SPREADS
         return _below_zero(self, "low", self.low)
 
 

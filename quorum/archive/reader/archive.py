@@ -176,7 +176,7 @@ class Archive:
                 self.contradicting = dedup.contradicting
                 for lo in range(0, len(rows), batch_rows):
                     part = rows.at(slice(lo, lo + batch_rows))
-                    yield Frame(self.instruments, *Columns(*part.columns), series=self.published, depth=part.depth)
+                    yield Frame(self.instruments, *Columns(*part.columns), (), self.published, part.depth, part.spreads)
 
     @cached_property
     def published(self) -> dict[str, Published]:

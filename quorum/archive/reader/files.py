@@ -22,7 +22,7 @@ import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
 from quorum.archive import lazy_compute as pc
-from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, by_value, with_depth
+from quorum.archive.layout import EVENT_KINDS, EVENTS, MARKET_KINDS, OPTIONAL_LISTS, SCHEMAS, by_value, with_optional
 from quorum.archive.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.row_groups import (
@@ -110,7 +110,7 @@ class SourceFile:
         with self.opened() as opened:
             ranges = [(0, self.size)]
             if self.form == "parquet" and self.size > SMALL_BYTES:
-                found = spans(footer(opened, self.size), with_depth(COLUMNS[self.kind]).names, row_filter)
+                found = spans(footer(opened, self.size), with_optional(COLUMNS[self.kind]).names, row_filter)
                 if not found:
                     ranges = []
                 elif self.size > WHOLE_BYTES:
@@ -275,7 +275,7 @@ def _parquet(
     except KeyError:
         raise _missing_column(file, "key") from None
     with source:
-        names = with_depth(COLUMNS[file.kind]).names + ([OFFSET] if file.refused else [])
+        names = with_optional(COLUMNS[file.kind]).names + ([OFFSET] if file.refused else [])
         for row, whole in read(source, names, row_filter, rows, opened):
             table = whole
             if file.refused:
@@ -337,7 +337,7 @@ def _text(file: SourceFile, content: Content) -> Iterator[pa.Table]:
             )
             yield from as_tables(pa_csv.open_csv(source, convert_options=types))
         else:
-            fields = pa_json.ParseOptions(explicit_schema=with_depth(schema), unexpected_field_behavior="ignore")
+            fields = pa_json.ParseOptions(explicit_schema=with_optional(schema), unexpected_field_behavior="ignore")
             yield from as_tables(pa_json.open_json(source, parse_options=fields))
 
 
@@ -360,7 +360,7 @@ def _plain(kind: pa.DataType) -> pa.DataType:
 
 def _conforming(file: SourceFile, table: pa.Table, row: int) -> pa.Table:
     """Check column names, types and missing values against the schema, and fill in optional columns."""
-    schema = with_depth(COLUMNS[file.kind], table)
+    schema = with_optional(COLUMNS[file.kind], table)
     if table.schema.equals(schema) and not any(column.null_count for column in table.columns):
         return table
     columns = [_column(file, table, field, row) for field in schema]
@@ -381,7 +381,7 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
         raise ArchiveError(
             f"column {name} has type {column.type} instead of {kind}; convert the file with `quorum import`"
         ).in_file(file.place)
-    if column.null_count and name != DEPTH.name:
+    if column.null_count and name not in OPTIONAL_LISTS:
         if name in OPTIONAL:
             return column.fill_null(OPTIONAL[name])
         at = row + int(np.argmax(column.is_null().to_numpy())) + 1

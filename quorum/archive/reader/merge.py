@@ -165,6 +165,8 @@ class Deduplicator:
         differ |= both.occurred_at[earlier] != both.occurred_at[later]
         if both.depth is not None:
             differ |= both.depth[earlier] != both.depth[later]
+        if both.spreads is not None:
+            differ |= (both.spreads[earlier] != both.spreads[later]).any(axis=1)
         if self._of_lake:
             self.contradicting += int(differ.sum())
         elif differ.any():

@@ -11,8 +11,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.archive.column_checks import Mask, bad_depth, faults
-from quorum.archive.layout import DEPTH, joined
+from quorum.archive.column_checks import Mask, bad_depth, bad_spreads, faults, spreads_of
+from quorum.archive.layout import DEPTH, OPTIONAL_LISTS, SPREADS, joined
 from quorum.archive.reader.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
 from quorum.archive.reader.row_groups import FOOTER_BYTES, RowFilter, RowRange, in_batches
 from quorum.archive.reader.rows import Rows, constant, series_code
@@ -20,7 +20,7 @@ from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.schemas.currencies import may_be_negative
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.market import BAD_DEPTH
+from quorum.schemas.events.market import BAD_DEPTH, BAD_SPREADS
 
 _KINDS = {"bars": BAR, "trades": TRADE, "quotes": QUOTE}
 _VALUES = {
@@ -108,7 +108,7 @@ def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str])
     """Join pieces of one kind, and validate their values, their order and the time spans of their folders."""
     kind = pieces[0].file.kind
     table = joined([piece.table for piece in pieces])
-    columns: Columns = {name: _to_numpy(table[name]) for name in table.column_names if name != DEPTH.name}
+    columns: Columns = {name: _to_numpy(table[name]) for name in table.column_names if name not in OPTIONAL_LISTS}
 
     def signed() -> Mask:
         allowed = np.array([may_be_negative(name) for name in instruments])
@@ -121,6 +121,10 @@ def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str])
             raise _bad_row(pieces, int(np.argmax(broken)), "the depth behind bid", columns["bid"], BAD_DEPTH)
         depths = table[DEPTH.name].to_numpy()
         columns[DEPTH.name] = np.array([b"" if each is None else each.tobytes() for each in depths], object)
+    if SPREADS.name in table.column_names and table[SPREADS.name].null_count < len(table):
+        columns[SPREADS.name] = spreads_of(table)
+        if (broken := bad_spreads(columns[SPREADS.name])).any():
+            raise _bad_row(pieces, int(np.argmax(broken)), "spreads at close", columns["close"], BAD_SPREADS)
     times = columns["observed_at"]
     starts = np.cumsum([0, *(len(piece) for piece in pieces)])
     first = times[starts[:-1]]
@@ -167,8 +171,8 @@ def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
         instrument = np.concatenate([np.broadcast_to(each.instrument, len(each)) for each in pieces])
     occurred_at = columns["occurred_at"]
     observed_at = columns["observed_at"]
-    depth = columns.get(DEPTH.name)
-    return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run, depth)
+    optional = columns.get(DEPTH.name), columns.get(SPREADS.name)
+    return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run, *optional)
 
 
 def _interleave(values: Floats, columns: Sequence[Numbers]) -> None:

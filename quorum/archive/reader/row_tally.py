@@ -139,7 +139,8 @@ def _price_hashes(frame: Frame) -> Hashes:
     whole_numbers = [frame.number, frame.occurred_at, frame.observed_at]
     if frame.depth is not None:
         whole_numbers.append(np.fromiter(map(crc32, frame.depth), np.int64, len(frame)))
-    return _hashes(frame.values, *whole_numbers)
+    values = frame.values if frame.spreads is None else np.hstack([frame.values, frame.spreads])
+    return _hashes(values, *whole_numbers)
 
 
 def _hashes(values: Floats, *whole_numbers: Ints) -> Hashes:

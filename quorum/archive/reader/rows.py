@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.market.frame import BAR, Depths, Floats, Ints, joined_depth
+from quorum.market.frame import BAR, Depths, Floats, Ints, joined_depth, joined_spreads
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.fields import MAX_INSTRUMENTS
 
@@ -31,6 +31,7 @@ class Rows:
     and have no duplicates. -1 if unknown.
     """
     depth: Depths | None = None
+    spreads: Floats | None = None
 
     def __len__(self) -> int:
         """Return the number of rows."""
@@ -52,6 +53,7 @@ class Rows:
         else:
             fields = [*(column.take(which, axis=0) for column in self.columns), -1]
         fields.append(None if self.depth is None else self.depth[which])
+        fields.append(None if self.spreads is None else self.spreads[which])
         return Rows(*fields)
 
 
@@ -61,6 +63,7 @@ def concat(parts: Sequence[Rows]) -> Rows:
         return parts[0]
     arrays: list[Any] = [np.concatenate(column) for column in zip(*(rows.columns for rows in parts), strict=True)]
     arrays += -1, joined_depth([(rows.depth, len(rows)) for rows in parts])
+    arrays.append(joined_spreads([(rows.spreads, len(rows)) for rows in parts]))
     return Rows(*arrays)
 
 

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.column_checks import CHECKS, OUTSIDE_RANGE, Mask, faults
 from quorum.archive.import_report import CONFLICT, DUPLICATE, MINOR
-from quorum.archive.layout import MARKET_KINDS, SCHEMAS, by_value
+from quorum.archive.layout import MARKET_KINDS, SCHEMAS, by_value, with_optional
 from quorum.connectors.external_data import utc
 from quorum.importers.files.bar_ranges import widen_ranges
 from quorum.importers.files.batch import ImportBatch, set_column
@@ -49,7 +49,7 @@ def examine(batch: ImportBatch) -> pa.Table:
     batch.report.rows_kept = batch.table.num_rows
     if batch.table.num_rows:
         measure(batch)
-    return batch.table.select(SCHEMAS[batch.kind].names)
+    return batch.table.select(with_optional(SCHEMAS[batch.kind], batch.table).names)
 
 
 def _keep_requested_time(batch: ImportBatch) -> None:

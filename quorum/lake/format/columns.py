@@ -12,7 +12,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.layout import DEPTH, SCHEMAS, with_depth
+from quorum.archive.layout import DEPTH, SCHEMAS, SPREADS, with_optional
 from quorum.lake.format.kafka_record import packed
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, encode
@@ -170,6 +170,8 @@ def _market_columns(kind: str, mark: Callable[[Any], str], events: Sequence[Any]
     columns = _fields(events, " ".join(name for name in SCHEMAS[kind].names if name != "number"))
     if kind == "quotes":
         columns[DEPTH.name] = [event.depth or None for event in events]
+    elif kind == "bars":
+        columns[SPREADS.name] = [event.spreads or None for event in events]
     if "side" in columns:
         columns["side"] = [SIDES[side] for side in columns["side"]]
     return EventColumns(columns | {"number": numbers}, exact)
@@ -181,7 +183,8 @@ def _bar_mark(interval_ns: int) -> str:
 
 def bar_events(bars: pa.Table) -> Iterator[BarClosed]:
     """Yield bars in archive columns as events, with the same ids as a feed's bars of the instrument."""
-    for row in bars.select(SCHEMAS["bars"].names).to_pylist():
+    for row in bars.select(with_optional(SCHEMAS["bars"], bars).names).to_pylist():
+        row[SPREADS.name] = tuple(row.get(SPREADS.name) or ())
         yield BarClosed(id=market_id(row["key"], _bar_mark(row["interval_ns"]), row.pop("number")), **row)
 
 
@@ -216,7 +219,7 @@ _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] =
     "bars": (lambda bar: _bar_mark(bar.interval_ns), lambda bars: of_events(bar_events(bars))),
 }
 _FORMS = {
-    kind: StoredForm(kind, with_depth(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)
+    kind: StoredForm(kind, with_optional(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)
     for kind, (mark, to_records) in _MARKET.items()
 } | {
     kind: StoredForm(kind, SCHEMAS[kind], partial(_flat_columns, kind), partial(_of_flat, kind, event))

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Floats, Ints, Mask, faults
-from quorum.archive.layout import SCHEMAS, with_depth
+from quorum.archive.layout import SCHEMAS, with_optional
 from quorum.lake.format.kafka_record import packed
 from quorum.lake.format.layout import RECORD_COLUMNS
 from quorum.schemas.base import Event, market_id
@@ -97,7 +97,7 @@ def _parsed(kind: str, example: Event, records: pa.Table) -> tuple[pa.Table, Mas
     table = pa.table(columns | {"key": key.cast(pa.string())})
     table = table if is_regular.all() else table.filter(is_regular)
     found = dict(zip(table.column_names, table.columns, strict=True)) | {"key": table["key"].dictionary_encode()}
-    schema = pa.schema([*with_depth(SCHEMAS[kind]), *RECORD_COLUMNS])
+    schema = pa.schema([*with_optional(SCHEMAS[kind]), *RECORD_COLUMNS])
     return pa.table([found.get(name, pa.nulls(len(table))) for name in schema.names], schema=schema), is_regular
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from quorum.archive.layout import EVENTS, SCHEMAS, TOPIC_FOLDERS, with_depth
+from quorum.archive.layout import EVENTS, SCHEMAS, TOPIC_FOLDERS, with_optional
 from quorum.lake.format import journal
 from quorum.lake.format.layout import RECORD_COLUMNS
 from quorum.lake.processed.indicators import SCHEMA as INDICATORS
@@ -47,7 +47,7 @@ def _raw(topic: str) -> list[SqlTable]:
             kind,
             f"raw/{topic}/",
             kind,
-            pa.schema([*_stored(with_depth(SCHEMAS.get(kind, EVENTS))), *RECORD_COLUMNS]),
+            pa.schema([*_stored(with_optional(SCHEMAS.get(kind, EVENTS))), *RECORD_COLUMNS]),
             HOURLY,
         )
         for kind in kinds

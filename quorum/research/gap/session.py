@@ -92,7 +92,8 @@ class SessionData(NamedTuple):
         rows = rows[places[frame.instrument[rows]] >= 0]
         kind, instrument, number, occurred_at, observed_at = (column[rows] for column in frame.columns[:-1])
         ids = tuple(frame.ids[row] for row in rows.tolist()) if frame.ids else ()
-        rest = frame.values[rows], ids, None, None if frame.depth is None else frame.depth[rows]
+        depth, spreads = (None if optional is None else optional[rows] for optional in (frame.depth, frame.spreads))
+        rest = frame.values[rows], ids, None, depth, spreads
         chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, *rest)
         return SessionData(chosen, self.ranks[rows])
 
@@ -126,7 +127,11 @@ def on_time(live: Frame, reference: Frame) -> tuple[SessionData, ComparedData]:
     ends = live.occurred_at.copy()
     ends[ours] = reference.occurred_at[theirs]
     moved = Frame(
-        live.instruments, *live.columns._replace(occurred_at=ends, observed_at=times), live.ids, depth=live.depth
+        live.instruments,
+        *live.columns._replace(occurred_at=ends, observed_at=times),
+        live.ids,
+        depth=live.depth,
+        spreads=live.spreads,
     )
     different = int((live.values[ours] != reference.values[theirs]).any(axis=1).sum())
     market = ranked(moved).select(np.lexsort((places, times)), live.instruments)

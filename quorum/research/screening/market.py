@@ -60,6 +60,8 @@ class ScreenedBars:
         desk = Desk(book)
         if not (frames and all(are_regular_bars(desk, frame) for frame in frames)):
             raise NeedsEngineError("the archive has ticks, late bars, or bars of another length than features.bar_s")
+        if any(frame.spreads is not None for frame in frames):
+            raise NeedsEngineError("the bars have a bid and an ask")
         self.bar_s = desk.bar_s
         self.clock = desk.instrument_list[0].clock
         self._calendar = desk.instrument_list[0].calendar

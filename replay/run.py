@@ -85,8 +85,7 @@ class RunningReplay:
 
     @cached_property
     def _past(self) -> Past:
-        settings = self.settings
-        return Past(settings.archive, self.book, settings.start_ns, settings.warm_from_ns, leads_in=settings.leads_in)
+        return self.settings.past(self.book)
 
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
@@ -156,8 +155,9 @@ class RunningReplay:
             from quorum.replay.cassette.find_questions import ArchiveSpan, record_span, unanswered  # noqa: PLC0415 - imports clients
 
             settings = self.settings
-            end_ns = settings.covered.inputs_until if settings.covered else settings.end_ns
-            span = ArchiveSpan(settings.archive, settings.start_ns, end_ns, settings.warm_from_ns)
+            span = ArchiveSpan(settings.archive, settings.start_ns, settings.end_ns)
+            if covered := settings.covered:  # nothing is paid for the questions of later rows
+                span = span._replace(end_ns=covered.inputs_until, warm_from_ns=covered.warm_from)
             self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()

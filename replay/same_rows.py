@@ -69,5 +69,6 @@ def _require_unchanged(place: Path, book: Book, replayed: Replayed, stored: Stor
     # A sweep has no digest of its warm-up, which differs from row to row. Each row's result is compared instead.
     if stored.warm_up or not stored.covered:
         warm_from = stored.covered.warm_from if stored.covered else 0
-        if not Past(place, book, replayed.start_ns, warm_from).equals(stored.warm_up):
+        text_keys = stored.warm_up.text_keys if stored.warm_up else None
+        if not Past(place, book, replayed.start_ns, warm_from, text_keys=text_keys).equals(stored.warm_up):
             raise ChangedRowsError("it warmed up on other prices or texts", changed=[("warm_up", "")])

@@ -11,6 +11,7 @@ from quorum.archive.reader.files import Place
 from quorum.archive.rows_read import Covered
 from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.store.protocol import place_of
+from quorum.replay.warm_up import Past
 from quorum.runs.cassette import is_cassette
 from quorum.runs.caveat import Caveat
 from quorum.runs.log import LogMode, log_sha256_of
@@ -40,6 +41,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """The time zone of the frames from which the archive was made. The test for foresight begins its days there."""
     covered: Covered | None = None
     """What the run or sweep that is repeated has read. The rows that the archive has gained since are left out."""
+    warm_text_keys: tuple[str, ...] | None = None
+    """The subjects of the texts on which that run has warmed up; None for any."""
 
     @classmethod
     def of(cls, book: Book, path: Path, archive: str | None, span: Period, verdicts: str | None, **rest: Any) -> Self:  # noqa: ANN401
@@ -62,10 +65,10 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         """Open the archive for a book's backtest. Raises ArchiveError."""
         return open_archive(self.archive, book, self.start_ns, self.end_ns, covered=self.covered)
 
-    @property
-    def warm_from_ns(self) -> int:
-        """The earliest time of the data on which indicators may warm up."""
-        return self.covered.warm_from if self.covered else 0
+    def past(self, book: Book, from_ns: int = 0) -> Past:
+        """Return the data before the start, or since `from_ns`, on which a book warms up. Raises ArchiveError."""
+        from_ns = max(from_ns, self.covered.warm_from if self.covered else 0)
+        return Past(self.archive, book, self.start_ns, from_ns, leads_in=self.leads_in, text_keys=self.warm_text_keys)
 
     def resolved(self) -> Self:
         """Return these sources with absolute paths."""

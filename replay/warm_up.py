@@ -4,7 +4,7 @@ A live book gets its history as a command, which must be signed, small, and safe
 very next row, so its indicators are set directly, and it keeps the bars that are still forming.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from copy import copy
 from functools import cached_property
 from hashlib import sha256
@@ -68,9 +68,20 @@ class Past:
     """The market data from `from_ns` until a backtest's `start_ns`, on which its indicators warm up."""
 
     def __init__(
-        self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0, *, leads_in: bool = True
+        self,
+        archive: Place,
+        book: Book,
+        start_ns: int | None,
+        from_ns: int = 0,
+        *,
+        leads_in: bool = True,
+        text_keys: Collection[str] | None = None,
     ) -> None:
-        """Find where the data begins. There may be none. Without `leads_in`, the strategy starts flat."""
+        """Find where the data begins. There may be none. Without `leads_in`, the strategy starts flat.
+
+        With `text_keys`, texts on other subjects are left out, as an earlier run did not have them.
+        """
+        self._text_keys = text_keys
         self._leads_in = leads_in
         self._archive = archive
         self._book = book
@@ -95,7 +106,9 @@ class Past:
         """Return the time range and digest of the warm-up data, for the summary. `is_enough` is `warm`'s result."""
         pasts = self, *(each.past for each in self._lead_ins.values() if each)
         read_from = min(each._wanted_from for each in pasts)  # noqa: SLF001 - of the same class
-        return WarmUp(self._first, read_from, self._digest(read_from), is_enough)
+        subjects = tuple(sorted({text.key for text in self._texts(self._book)}))
+        is_open = self._book.asked and not self._book.text.keys
+        return WarmUp(self._first, read_from, self._digest(read_from), is_enough, subjects if is_open else None)
 
     def equals(self, used: WarmUp | None) -> bool:
         """Return whether this warm-up data has the digest that a run recorded in `used`.
@@ -259,7 +272,10 @@ class Past:
         while since > self._first and any(clock.age(since, self._end) < window for clock in distinct):
             since -= NS_PER_DAY
         if since not in self._texts_since:
-            self._texts_since[since] = list(self._whole.texts(max(since, self._first)))
+            texts = self._whole.texts(max(since, self._first))
+            self._texts_since[since] = [
+                text for text in texts if self._text_keys is None or text.key in self._text_keys
+            ]
         return self._texts_since[since]
 
     def _latest(self, bar_s: int, needed: int) -> tuple[Archive | None, list[Floats]]:

@@ -119,6 +119,8 @@ def _per_share[Price: BarClosed | QuoteTicked](price: Price, shares: float) -> P
     is_bar = isinstance(price, BarClosed)
     levels = {name: getattr(price, name) for name in (("open", "high", "low", "close") if is_bar else ("bid", "ask"))}
     sizes = {name: getattr(price, name) * shares for name in (("volume",) if is_bar else ("bid_size", "ask_size"))}
+    if isinstance(price, BarClosed) and price.spreads:
+        price = replace(price, spreads=tuple(spread / shares for spread in price.spreads))
     return replace(price, **{name: level / shares for name, level in levels.items()}, **sizes)
 
 

@@ -54,7 +54,7 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
         (run_dir / REPLAYED).write_bytes(msgspec.json.format(encode(self), indent=2) + b"\n")
 
 
-class WarmUp(msgspec.Struct, frozen=True):
+class WarmUp(msgspec.Struct, frozen=True, omit_defaults=True):
     """The market data before a run's start on which its indicators warmed up, as `summary.json` describes it."""
 
     first_ns: int
@@ -64,6 +64,8 @@ class WarmUp(msgspec.Struct, frozen=True):
     sha256: str
     is_enough: bool
     """Whether every indicator had a value at the start."""
+    text_keys: tuple[str, ...] | None = None
+    """The subjects of its texts, if the book has voters and would read those on any subject."""
 
 
 def local_places(written: str, folder: Path) -> list[Path]:

@@ -236,7 +236,9 @@ class Repeated:
             return Past(archive, book, replayed.start_ns, leads_in=replayed.leads_in)
         if (used := self._stated.run.warm_up) is None:
             return None
-        past = Past(archive, book, replayed.start_ns, used.first_ns, leads_in=replayed.leads_in)
+        past = Past(
+            archive, book, replayed.start_ns, used.first_ns, leads_in=replayed.leads_in, text_keys=used.text_keys
+        )
         if not past.equals(used):
             raise DivergedError(
                 f"{archive}: the prices or texts on which the run warmed up have changed; use --archive to name the"

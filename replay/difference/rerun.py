@@ -25,7 +25,6 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.ports import Exchange, Strategy
 from quorum.replay.same_rows import StoredData, own_archive
 from quorum.replay.settings import Sources
-from quorum.replay.warm_up import Past
 from quorum.reports.pages.compare import Finished
 from quorum.runs.log import JOURNAL
 from quorum.runs.replay_inputs import Replayed, local_places
@@ -52,7 +51,7 @@ class RerunInputs:
         """`book` must come from `changed_book`, which checks its code. With `in_memory`, the data is read only once."""
         self.book = book
         self._sources = sources
-        self._past = Past(sources.archive, book, sources.start_ns, sources.warm_from_ns, leads_in=sources.leads_in)
+        self._past = sources.past(book)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette).for_run(book)
         self._kept: Data | None = None
         if in_memory:
@@ -163,6 +162,7 @@ def sources_of(run: Finished, archive: Place | None, *, keeps_period: bool = Tru
     return Sources(
         archive=archive or own_archive(run.folder, run.book, replayed, stored, "quorum replay RUN"),
         covered=stored.covered if keeps_period else None,
+        warm_text_keys=stored.warm_up.text_keys if keeps_period and stored.warm_up else None,
         start_ns=replayed.start_ns,
         end_ns=replayed.end_ns,
         leads_in=replayed.leads_in,

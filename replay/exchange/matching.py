@@ -134,7 +134,7 @@ def first_hit(
             continue
         entry = order.request.protects
         own = Stretch(stretch.phase, entered[entry], stretch.end) if entry in entered else stretch
-        hit = match(order, moment, own)
+        hit = match(order, moment, own) if moment.spreads else _match_prices(order, moment, own)  # saves a call
         if not hit:
             continue
 
@@ -158,12 +158,16 @@ def first_hit(
 
 def match(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
     """Return where an active order fills on one stretch of a bar's price path, or None if it does not."""
-    buys = order.request.side == "buy"
-    if moment.spreads:
-        side = side_of(moment, buys=buys)
-        hit = match(order, side, stretch_on_side(stretch, moment, side))
-        return hit and replace(hit, half_spread=hit.price - midpoint_at(hit.price, stretch, moment, side))
+    if not moment.spreads:
+        return _match_prices(order, moment, stretch)
+    side = side_of(moment, buys=order.request.side == "buy")
+    hit = _match_prices(order, side, stretch_on_side(stretch, moment, side))
+    return hit and replace(hit, half_spread=hit.price - midpoint_at(hit.price, stretch, moment, side))
 
+
+def _match_prices(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
+    """Do what `match` does, for a tick, or a bar whose prices are those at which the order can trade."""
+    buys = order.request.side == "buy"
     phase = stretch.phase
     start = stretch.start
     end = stretch.end

@@ -174,8 +174,8 @@ class SimulatedExchange:
             self._with_orders.discard(index)
 
         bounds = self._margin_call.narrowed(index, bounds)
-        if half_spread := self._half_spreads[index]:
-            bounds = widened(bounds, half_spread)
+        half_spread = self._half_spreads[index]
+        bounds = widened(bounds, half_spread) if half_spread else bounds
         buy_below, sell_below, buy_above, sell_above = bounds
         below = max(buy_below, sell_below)
         above = min(buy_above, sell_above)

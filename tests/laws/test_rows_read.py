@@ -90,6 +90,7 @@ def between(market: Market, first: float, last: float) -> Market:
     since, until = (
         at if isinstance(at, datetime) else datetime.combine(at, time(), UTC) for at in (labels[lo], labels[hi - 1])
     )
+    until += timedelta(minutes=market.bar_min)
 
     def cut(table: pa.Table | None, start: datetime) -> pa.Table | None:
         return table and table.filter([start <= at < until for at in table["time"].to_pylist()])

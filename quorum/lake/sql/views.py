@@ -13,7 +13,7 @@ from typing import Any, cast
 import msgspec
 from msgspec import inspect
 
-from quorum.archive.layout import EVENT_KINDS, SCHEMAS
+from quorum.archive.layout import EVENT_KINDS, OPTIONAL_LISTS, SCHEMAS
 from quorum.lake.format.columns import kind_of
 from quorum.lake.sql.tables import JOURNAL, TABLES, SqlTable, sql_name
 from quorum.schemas.base import Event
@@ -111,7 +111,8 @@ def _native(event: type[Event], kind: str) -> str:
     seq = f"coalesce(({json_field}seq')::BIGINT, 0) AS seq"
     envelope = [f"coalesce({json_field}id', {derived_id}) AS id", "key", "occurred_at", "observed_at", book, seq, cause]
     sides = "CASE side WHEN 1 THEN 'buy' WHEN -1 THEN 'sell' ELSE 'unknown' END AS side"
-    columns = [{"side": sides, "depth": "coalesce(depth, []) AS depth"}.get(name, f'"{name}"') for name in names]
+    special = {"side": sides} | {name: f"coalesce({name}, []) AS {name}" for name in OPTIONAL_LISTS}
+    columns = [special.get(name, f'"{name}"') for name in names]
     return f"SELECT {', '.join([*envelope, *columns, PLACE])} FROM {FILES}{kind}"
 
 

@@ -19,7 +19,6 @@ from quorum.market.frame import Floats, Ints
 from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.settings import Sources
-from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveats.voters import of_fallback, of_trained, of_web_search
 from quorum.reports.measures.closes import Closes
 from quorum.reports.measures.curves import Valued
@@ -67,8 +66,7 @@ class SharedData:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
         source = sources.opened(book)
         self.frames = list(source.frames())
-        warm_from_ns = max(warm_from_ns, sources.warm_from_ns)
-        past = Past(sources.archive, book, sources.start_ns, warm_from_ns, leads_in=sources.leads_in)
+        past = sources.past(book, warm_from_ns)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))

@@ -8,7 +8,6 @@ from quorum.archive.reader.row_tally import rows_to_read
 from quorum.archive.reader.series import may_read_series
 from quorum.archive.rows_read import RowsRead
 from quorum.replay.settings import Sources
-from quorum.replay.warm_up import Past
 from quorum.research.experiments.shared_data import archive_settings
 from quorum.runs.swept_books import SweptBooks, SweptRow
 from quorum.schemas.book.book import Book
@@ -33,5 +32,5 @@ def swept_record(sources: Sources, results: Sequence[tuple[Book, SweptRow]]) -> 
 
 
 def _rows_of(sources: Sources, book: Book) -> RowsRead:
-    past = Past(sources.archive, book, sources.start_ns, sources.warm_from_ns)
-    return rows_to_read(sources.opened(book), book.mark_every_min, past.used(is_enough=False).first_ns)
+    warm_up = sources.past(book).used(is_enough=False)
+    return rows_to_read(sources.opened(book), book.mark_every_min, warm_up.first_ns)

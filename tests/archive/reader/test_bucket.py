@@ -178,7 +178,7 @@ def test_fetches_only_the_needed_row_groups_and_columns_of_a_large_file(
     sizes = [int(hi) - int(lo) + 1 for each in asked for lo, hi in re.findall(r"bytes=(\d+)-(\d+)", each.ranged)]
     assert sum(sizes) < path.stat().st_size / 8
     proxy.requests.clear()
-    assert archive.file_digests() == [
+    assert list(archive.file_digests()) == [
         type(each)(**{name: getattr(each, name) for name in each.__struct_fields__} | {"path": where})
         for each in open_archive(tmp_path / "archive", book(BTC), *span).file_digests()
     ]

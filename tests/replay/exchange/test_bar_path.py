@@ -96,16 +96,16 @@ def test_the_price_passes_a_resting_limit_on_its_way_to_the_stop(side: int, late
 def test_a_bar_that_opens_beyond_the_target_takes_the_profit(side: int, latency_ms: int) -> None:
     bars = [FLAT, FLAT, "110 111 90 91", "91 91 91 91"]
     found = backtest(side, {"stop": 95, "take_profit": 105}, bars, venue={"latency_ms": latency_ms})
-    assert (found.fills, found.profits[-1]) == ([(100, 100), (100, 110)], 1000)
+    assert (found.fills, found.profits[-1]) == ([(100, 100), (100, 105)], 500)
 
 
 @both_sides
 @pytest.mark.parametrize(
-    ("terms", "fills"), [({}, [(100, 90)]), ({"stop": 95}, [(100, 90), (100, 90)])], ids=["no stop", "stop"]
+    ("terms", "fills"), [({}, [(100, 98)]), ({"stop": 95}, [(100, 98), (100, 90)])], ids=["no stop", "stop"]
 )
-def test_a_limit_that_a_bar_opens_beyond_fills_at_the_open(side: int, terms: dict[str, float], fills: object) -> None:
+def test_a_limit_that_a_bar_opens_beyond_fills_at_its_price(side: int, terms: dict[str, float], fills: object) -> None:
     found = backtest(side, {"limit": 98, **terms}, [FLAT, FLAT, "90 91 89 90", "90 90 90 90"])
-    assert (found.fills, set(found.profits)) == (fills, {0})
+    assert (found.fills, found.profits[-1]) == (fills, -800)
 
 
 @both_sides

@@ -139,7 +139,7 @@ def test_prices_slip_and_round_against_the_order(scene: Scene) -> None:
         "the rest of a limit that took on arrival rests",
         [bar(0, FLAT), bar(1, "97 99 97 99", 10), bar(2, "97 97 97 97")],
         [(60, order("a", "buy", "2", limit="98"))],
-        ["a filled 1 @ 97 as taker at 60s, 1 left", "a filled 1 @ 97 as maker at 120s"],
+        ["a filled 1 @ 97 as taker at 60s, 1 left", "a filled 1 @ 98 as maker at 120s"],
         TENTH,
     ),
     Scene(

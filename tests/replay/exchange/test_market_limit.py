@@ -116,10 +116,10 @@ def test_market_orders_fill_at_the_next_available_price(scene: Scene) -> None:
         [],
     ),
     Scene(
-        "a resting limit gets the open if the market opens beyond it",
+        "a resting limit gets its price if the next bar opens beyond it",
         [bar(0, FLAT), bar(1, "100 100 99 99"), bar(2, "95 96 94 95")],
         [(60, order("a", "buy", limit="98"))],
-        ["a filled 1 @ 95 as maker at 120s"],
+        ["a filled 1 @ 98 as maker at 120s"],
     ),
     Scene(
         "inside a bar the low may have come before the order: not on that bar",

@@ -213,10 +213,10 @@ def test_stop_overrun_applies_only_to_stops_touched_inside_a_bar(scene: Scene) -
         [IN_LONG, "t filled 2 @ 105 as taker at 120s"],
     ),
     Scene(
-        "a gap beyond the target fills at the open",
+        "a jump beyond the target without a break fills at the target",
         [bar(0, FLAT), bar(1, "100 101 99 101"), bar(2, "110 112 109 111")],
         [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
-        [IN_LONG, "t filled 2 @ 110 as taker at 120s"],
+        [IN_LONG, "t filled 2 @ 105 as taker at 120s"],
     ),
     Scene(
         "an open at the target fills at the open",
@@ -234,7 +234,7 @@ def test_stop_overrun_applies_only_to_stops_touched_inside_a_bar(scene: Scene) -
         "inside its bar of arrival a target sees nothing",
         [bar(0, FLAT), bar(1, "100 110 99 108"), bar(2, "108 109 104 104")],
         [LONG, (60, order("t", "sell", "2", take_profit="105", reduce=True))],
-        ["in filled 2 @ 100 as taker at 60s", "t filled 2 @ 108 as taker at 120s"],
+        ["in filled 2 @ 100 as taker at 60s", "t filled 2 @ 105 as taker at 120s"],
         SLOW,
     ),
     Scene(

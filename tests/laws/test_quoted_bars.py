@@ -19,6 +19,7 @@ from quorum.lake.format.manifests import ManifestChain
 from quorum.market.frame import EventFrame, Frame
 from quorum.research.run import Run
 from quorum.schemas.codec import decode, encode
+from quorum.schemas.errors import StoppedError
 from tests.support.lake.lakes import kafka_record
 from tests.support.lake.reference import records_of
 from tests.support.laws.drawn import FEATURES, Market, book_of, market_of, outcome_of, write_archive
@@ -54,7 +55,7 @@ def check_sides(seed: int, folder: Path) -> None:
     """Check each market order and each stop of a book without other costs against the bars of its side."""
     market = quoted(market_of(seed, is_daily=False, instruments=1, has_texts=False))
     book = book_of(market, without=FEATURES)
-    book["strategy"] = {"rule": "sma_reversal", "with": {"fast.period": 3, "slow.period": 8}}
+    book["strategy"] = {"rule": "sma_reversal"}
     book["exits"] = {"stop_pct": 2}
     book["venue"] = {"taker_bps": 0, "slippage_bps": 0, "spread_bps": 50}
     run = quorum.backtest(book, archive=write_archive(market, folder / "archive"), report=False)
@@ -87,10 +88,10 @@ def check_skipping(seed: int, folder: Path) -> None:
     market = quoted(market_of(seed))
     book = book_of(market, having=["stops", "targets"])
     archive = write_archive(market, folder / "archive")
-    skipping = quorum.backtest(book, archive=archive, report=False)
+    skipping = outcome_of(quorum.backtest(book, archive=archive, report=False))
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr("quorum.replay.exchange.simulated.widened", lambda *_: (inf, inf, -inf, -inf))
-        assert outcome_of(quorum.backtest(book, archive=archive, report=False)) == outcome_of(skipping)
+        assert outcome_of(quorum.backtest(book, archive=archive, report=False)) == skipping
 
 
 @pytest.mark.parametrize("seed", range(sized(3, nightly=150)))
@@ -103,7 +104,7 @@ def test_skipping_quoted_bars_changes_nothing(seed: int, tmp_path: Path) -> None
     ("bug", "check"), [("midpoints-are-watched", check_skipping), ("sales-get-the-midpoint", check_sides)]
 )
 def test_the_law_catches_a_planted_bug(bug: str, check: Any, tmp_path: Path) -> None:
-    with planted(bug, BUGS), pytest.raises((AssertionError, quorum.QuorumError)):
+    with planted(bug, BUGS), pytest.raises((AssertionError, StoppedError)):
         check(0, tmp_path)
 
 

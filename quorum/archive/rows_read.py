@@ -33,11 +33,11 @@ class InputRows(msgspec.Struct, frozen=True, omit_defaults=True):
     files: int = 0
     bytes: int = 0
     sha256: str = ""
-    """Releases up to 0.6.0 described the files instead, with the SHA-256 of their sorted lines `SHA-256  NAME`."""
+    """A run without `covered` describes its files instead, with the SHA-256 of their sorted lines `SHA-256  NAME`."""
 
 
 class RowsRead(msgspec.Struct, frozen=True):
-    """The two facts of a summary that identify its data. Releases up to 0.6.0 stored no `covered`."""
+    """The two facts of a summary that identify its data. Earlier releases stored no `covered`."""
 
     archive: tuple[InputRows, ...] = ()
     covered: Covered | None = None

@@ -35,7 +35,7 @@ class SweptRow(msgspec.Struct, frozen=True):
     allow: tuple[str, ...] = ()
     """Codes that the sweep's other rows have confirmed for this one."""
     data: int | None = None
-    """Index of the rows that it has read in `SweptBooks.data`. Releases up to 0.6.0 stored none."""
+    """Index of the rows that it has read in `SweptBooks.data`. Earlier releases stored none."""
 
 
 class SweptBooks(msgspec.Struct, frozen=True):

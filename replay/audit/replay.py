@@ -410,7 +410,7 @@ class Repeated:
 
         if run.covered:
             excused = self._explained_by_other_data(run, run.covered, differing)
-        else:  # a run of 0.6.0 or before has only digests of files, which later data explains
+        else:  # it has only digests of files, which later data explains
             excused = {"archive"} if self._left_out else set()
         for name in differing:
             if not (has_changed or name in excused):

@@ -135,6 +135,20 @@ def test_a_file_a_frame_a_lake_and_a_feed_have_the_same_spreads(is_daily: bool, 
     assert stored_frame(from_file, tmp_path / "lake").spreads.tolist() == frame.spreads.tolist()
 
 
+def test_a_bid_and_an_ask_beside_plain_prices_stand_for_the_whole_bar(tmp_path: Path) -> None:
+    market = market_of(3, is_daily=True, instruments=1, has_texts=False, has_series=False)
+    ((name, bars),) = market.bars.items()
+    closes = bars["close"].to_pylist()
+    bars = bars.append_column("bid", pa.array([None, *(close - 0.25 for close in closes[1:])]))
+    bars = bars.append_column("ask", pa.array([close + 0.25 for close in closes]))
+    archive = write_archive(replace(market, bars={name: bars}), tmp_path / "archive")
+
+    frame = stored_frame(quorum.backtest(book_of(market, without=FEATURES), archive=archive, report=False), archive)
+    assert frame.values[:, 3].tolist() == closes
+    assert frame.spreads_of(0) == ()
+    assert frame.spreads[1:] == pytest.approx(0.5)
+
+
 def stored_frame(run: Run, place: Path) -> Frame:
     """Return the bars of a run's instruments as they are stored, whatever its calendars."""
     instruments = tuple(replace_struct(instrument, calendar="") for instrument in run.book.instruments)

@@ -295,7 +295,7 @@ class Archive:
         return found
 
     def file_digests(self) -> tuple[InputRows, ...]:
-        """Describe the files in the time span by kind, as the runs of releases up to 0.6.0 have stored them.
+        """Describe the files in the time span by kind, to check a run that has stored nothing else.
 
         Market data files that are ruled out by their statistics are omitted, because they are not read.
         """

@@ -27,8 +27,8 @@ from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionT
 from quorum.schemas.topics import TOPIC_OF
 
 Hashes = npt.NDArray[np.uint64]
-BLOCK_ROWS = 4_096
-"""Number of rows that are hashed together. So many stay in the processor's cache."""
+BLOCK_ROWS = 8_192
+"""Number of rows that are hashed together. For more, each array would need fresh pages of memory."""
 MOST_NAMED = 3
 """Number of changes that an error's sentence names. Its facts have all."""
 _FACTORS = np.array([int.from_bytes(blake2b(bytes([n]), digest_size=8).digest()) | 1 for n in range(16)], np.uint64)
@@ -64,8 +64,14 @@ class RowTally:
 
         places = frame.instrument * len(MARKET_KINDS) + frame.kind
         self._price_counts += np.bincount(places, minlength=len(self._price_counts))
+        whole_numbers = [frame.number, frame.occurred_at, frame.observed_at]
+        if frame.depth is not None:
+            whole_numbers.append(np.fromiter(map(crc32, frame.depth), np.int64, len(frame)))
+        values = frame.values if frame.spreads is None else np.hstack([frame.values, frame.spreads])
         for lo in range(0, len(frame), BLOCK_ROWS):
-            np.add.at(self._price_sums, places[lo : lo + BLOCK_ROWS], _price_hashes(frame.cut(lo, lo + BLOCK_ROWS)))
+            rows = slice(lo, lo + BLOCK_ROWS)
+            hashes = _hashes(values[rows], *(column[rows] for column in whole_numbers))
+            np.add.at(self._price_sums, places[rows], hashes)
 
     def counting(self, inputs: Generator[Event]) -> Generator[Event]:
         """Yield inputs, and count each when the next is asked for. A replay pulls one more than it uses."""
@@ -135,19 +141,15 @@ class RowTally:
         return len(hashes), int(hashes.sum())
 
 
-def _price_hashes(frame: Frame) -> Hashes:
-    whole_numbers = [frame.number, frame.occurred_at, frame.observed_at]
-    if frame.depth is not None:
-        whole_numbers.append(np.fromiter(map(crc32, frame.depth), np.int64, len(frame)))
-    values = frame.values if frame.spreads is None else np.hstack([frame.values, frame.spreads])
-    return _hashes(values, *whole_numbers)
-
-
 def _hashes(values: Floats, *whole_numbers: Ints) -> Hashes:
     """Return a hash of each row of a table of floats and some columns beside it. Zeros add nothing."""
     # The last bits of a round price are all zero, and a product carries bits only upwards.
-    bits = values.view(np.uint64)
-    hashes: Hashes = (bits ^ (bits >> 32)) @ _FACTORS[: values.shape[1]]
+    hashes = np.zeros(len(values), np.uint64)
+    for bits, factor in zip(values.view(np.uint64).T, _FACTORS, strict=False):
+        folded = bits >> 32
+        folded ^= bits
+        folded *= factor
+        hashes += folded
     for column, factor in zip(whole_numbers, _FACTORS[::-1], strict=False):
         hashes += column.view(np.uint64) * factor
 

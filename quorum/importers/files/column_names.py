@@ -66,6 +66,8 @@ _BARS = {
     "split": "stock_splits splits split split_coefficient splitfactor split_ratio",
 }
 _BARS["adjusted_close"] += " adjusted"
+_BARS["bid_close"] += " bid"
+_BARS["ask_close"] += " ask"
 _TEXTS = {
     "ts": f"{text_names.PUBLISHED} {_TIME}",
     "observed_at": _RECEIVED,

@@ -69,7 +69,10 @@ def _consistent_bar(bar: Event) -> Event:
     assert isinstance(bar, BarClosed)
     low, first, last, high = sorted((bar.open, bar.high, bar.low, bar.close))
     interval_ns = max(1, bar.interval_ns // NS_PER_S) * NS_PER_S
-    return msgspec.structs.replace(bar, low=low, open=last, close=first, high=high, interval_ns=interval_ns)
+    spreads = (bar.spreads * 4)[:4]
+    return msgspec.structs.replace(
+        bar, low=low, open=last, close=first, high=high, interval_ns=interval_ns, spreads=spreads
+    )
 
 
 def _consistent_quote(quote: Event) -> Event:

@@ -7,11 +7,12 @@ models:                                         # panels of voters, each as the 
   trend: {analysts.models: [trend], consensus.agree: 1}
 parameters:                                     # a list, or "FROM:TO:STEP"
   strategy.stop_atr: [5, 10]
-periods:
+periods:                                        # without them, each book's own
   - {from: "2024-01-01", to: "2024-01-07"}
 seeds: 2                                        # draws of slippage, latency and stop fills; the first is the book's own
 samples: 1                                      # how often language models are asked each question
 rank_by: total_return_pct                       # the default; sharpe needs five days or more to train on
+# constraint: [max_drawdown_pct < 10]           # comparisons of parameters, measures and numbers
 
 validation: {method: walk_forward, train_days: 2, test_days: 2}
 # validation: {method: cross_validation, groups: 6, test_groups: 2, purge_days: 0, embargo_days: 1}

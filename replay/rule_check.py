@@ -8,16 +8,15 @@ import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import pairwise, takewhile
-from pathlib import Path
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.archive.reader.archive import open_archive
 from quorum.display.formats import moment
 from quorum.ledger.position import sign
 from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
+from quorum.replay.settings import Sources
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -188,9 +187,9 @@ def _compare(code: Code, expected: Sequence[Event], found: Sequence[Event], circ
         raise DivergedError(f"{code.file}: decides differently at {moment(at)} UTC {circumstance}")
 
 
-def first_events(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Event]]:
-    """Return an archive's first market events as one frame, and the texts of that time."""
-    source = open_archive(place, book, None, None)
+def first_events(book: Book, sources: Sources, events: int) -> tuple[Frame, list[Event]]:
+    """Return the first market events of a book's period as one frame, and the texts of that time."""
+    source = sources.opened(book)
     frames = []
     for frame in source.split_adjusted_frames():
         frames.append(frame)

@@ -43,6 +43,8 @@ class StudySummary(msgspec.Struct, frozen=True):
     label: Label
     written_at: int
     folder: str
+    planned: int = 0
+    """For a sweep that has not finished, the number of its combinations; otherwise 0."""
 
 
 class ServedBook(msgspec.Struct, frozen=True, kw_only=True):

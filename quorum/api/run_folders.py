@@ -175,7 +175,9 @@ def _read(folder: Path, name: str, shown: str) -> ServedBook:
     written_at = _written_at(str(folder))
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
-        study = StudySummary(whole.kind, whole.significance, len(whole.rows), Label.read(folder), written_at, shown)
+        study = StudySummary(
+            whole.kind, whole.significance, len(whole.rows), Label.read(folder), written_at, shown, whole.planned
+        )
         return ServedBook(
             id=f"study:{name}", kind="run", name=folder.name, folder=folder, written_at=written_at, study=study
         )

@@ -20,7 +20,7 @@ from quorum.schemas.book.code import Code, with_code_as
 from quorum.schemas.book.following_bars import of_bar_length
 from quorum.schemas.book.idle import without_idle
 from quorum.schemas.book.logins import with_hidden_logins
-from quorum.schemas.book.origins import ORIGINS, entries_of, fields_of, with_origins
+from quorum.schemas.book.origins import ORIGINS, entries_of, fields_of, path_in, with_origins
 from quorum.schemas.book.parse import without_derived
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
@@ -121,8 +121,8 @@ def _chosen_in(book: Book, value: object, path: str = "") -> object:
 
 def _with_origins_of(book: Book, settings: dict[str, Any]) -> dict[str, Any]:
     """Return some of a book's settings, with the origins of those that are not the user's."""
-    written = {listed.partition("=")[0] for listed in entries_of(settings)}
-    assumed = [listed for listed in book.origins.assumed if listed.partition("=")[0] in written]
+    written = set(map(path_in, entries_of(settings)))
+    assumed = [listed for listed in book.origins.assumed if path_in(listed) in written]
     return with_origins(settings, assumed=assumed, from_data=book.origins.from_data)
 
 

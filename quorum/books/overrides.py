@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
 from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.runtime.environment import VARIABLES
+from quorum.schemas.book.assignment import split_assignment
 from quorum.schemas.errors import BookError
 from quorum.schemas.logins import has_login, without_logins
 
@@ -112,8 +113,8 @@ def assignments(texts: Iterable[str]) -> dict[str, Any]:
 
     values: dict[str, Any] = {}
     for text in texts:
-        path, equals, value = text.partition("=")
-        if not equals or not path:
+        path, value = split_assignment(text)
+        if not path:
             raise BookError(f"--set {text!r}: write PATH=VALUE, as in risk.order_pct=5")
         try:
             parsed: Any = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
@@ -144,8 +145,8 @@ def parse_vary(text: str, called: str = "--vary") -> tuple[str, Sequence[Scalar]
 
     Raises BookError on anything else. `called` is the reader's word for such a text.
     """
-    place, equals, values = text.partition("=")
-    if not equals or not place or not values:
+    place, values = split_assignment(text)
+    if not (place and values):
         raise BookError(f"{called} {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
     if has_login(values):  # before the text is cut at its commas and colons
         from quorum.schemas.book.logins import refuse_logins

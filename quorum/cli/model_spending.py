@@ -16,7 +16,7 @@ from quorum.runtime.job_records import Estimated, ModelCost, send
 from quorum.schemas.errors import ArchiveError, QuorumError
 
 if TYPE_CHECKING:
-    from quorum.replay.cassette.find_questions import Estimate
+    from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate
     from quorum.replay.settings import Sources
     from quorum.schemas.book.book import Book
 
@@ -74,7 +74,17 @@ def tell_of_untrusted_budget(book: Book) -> None:
 def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *, yes: bool) -> None:
     """Show on standard error what the answers that a cassette lacks will cost, and get any consent that this needs.
 
-    The books are those of one replay or sweep, so they share their market data and texts.
+    The books share their market data and texts. Raises as `confirm_asking` does.
+    """
+    from quorum.replay.cassette.find_questions import ArchiveSpan
+
+    span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
+    confirm_asking([(book, span) for book in books], cassette, yes=yes)
+
+
+def confirm_asking(backtests: Sequence[tuple[Book, ArchiveSpan]], cassette: Path, *, yes: bool) -> None:
+    """Do what `confirm_recording` does for backtests that may each have their own data.
+
     Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
     """
     from msgspec.structs import replace
@@ -82,15 +92,16 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
     from quorum.archive.reader.archive import open_archive
     from quorum.books.callable_models import require_callable
     from quorum.connectors.models.running_costs import paid_voters
-    from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
+    from quorum.replay.cassette.find_questions import estimate
     from quorum.replay.progress import replay_progress
     from quorum.reports.measures.caveats.voters import of_cutoffs
 
-    book = books[0]
-    span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
+    books = [book for book, _ in backtests]
+    book, span = backtests[0]
     archive = open_archive(span.archive, book, span.start_ns, span.end_ns)
     with interruptible(), replay_progress() as on_progress:
-        found = [cost for each in books for cost in estimate(each, span, cassette, on_progress, archive)]
+        found = estimate(book, span, cassette, on_progress, archive)
+        found += [cost for other in backtests[1:] for cost in estimate(*other, cassette, on_progress)]
     if not (questions := sum(each.questions for each in found)):
         return
     if book.follows_texts and next(archive.texts(), None) is None:
@@ -114,9 +125,9 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
 
     # A screen hides the questions that follow it. At worst, it lets all of them through.
     with interruptible():
-        for screened in (each for each in books if each.analysts.screen):
+        for screened, its_span in (each for each in backtests if each[0].analysts.screen):
             unscreened = replace(screened, analysts=replace(screened.analysts, screen=""))
-            hidden = estimate(unscreened, span, cassette, lambda _: None, archive)
+            hidden = estimate(unscreened, its_span, cassette, lambda _: None)
             found += [replace(each, likely_usd=Decimal(0)) for each in hidden]
     confirm_estimates(books, found, yes=yes)
 
@@ -132,16 +143,22 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
     """Print a table of open questions, tokens and cost per model, and the book's budget."""
     headings = ("model", "questions", "max tokens", "likely tokens", "max USD", "USD with retries", "likely USD")
     rows = []
-    for each in found:
-        tokens = each.prompt_tokens + each.reply_tokens, each.likely_prompt_tokens + each.likely_reply_tokens
-        costs = each.worst_usd, each.worst_retried_usd, each.likely_usd
-        rows.append((each.model, *(f"{n:,}" for n in (each.questions, *tokens)), *(f"{usd:,.4f}" for usd in costs)))
+    for model in dict.fromkeys(each.model for each in found):  # a sweep has an estimate for each set of questions
+        figures = zip(*(_figures(each) for each in found if each.model == model), strict=True)
+        *counts, worst, retried, likely = map(sum, figures)
+        rows.append((model, *(f"{n:,}" for n in counts), *(f"{usd:,.4f}" for usd in (worst, retried, likely))))
     print_table(headings, rows, f"{book.name}: unanswered questions, with maximum and likely cost")
     _print_parts(found)
     remarks = list(_remarks_on_estimate(book, found))
     say(*remarks)
     costs_by_model = [ModelCost(x.model, x.questions, float(x.likely_usd), float(x.worst_usd)) for x in found]
     send(Estimated(costs_by_model, remarks))
+
+
+def _figures(cost: Estimate) -> tuple[int | Decimal, ...]:
+    most_tokens = cost.prompt_tokens + cost.reply_tokens
+    likely_tokens = cost.likely_prompt_tokens + cost.likely_reply_tokens
+    return cost.questions, most_tokens, likely_tokens, cost.worst_usd, cost.worst_retried_usd, cost.likely_usd
 
 
 def _remarks_on_estimate(book: Book, found: list[Estimate]) -> Iterator[str]:

@@ -3,12 +3,11 @@
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
 
 from quorum.books.files import build_book
-from quorum.reports.measures.sweep_outcomes import RankBy
 from quorum.research.books import plain
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.schemas.book.book import Book
@@ -40,15 +39,10 @@ def read_vary(vary: object) -> tuple[dict[str, list[Scalar]], dict[str, dict[str
     return varied, followed
 
 
-def read_choosing(validation: object, rank_by: object) -> Matrix | None:
-    """Parse `validation` and `rank_by` of `quorum.sweep` as in a matrix; None without both. Raises BookError."""
-    given = {name: plain(x) for name, x in (("validation", validation), ("rank_by", rank_by)) if x is not None}
-    if not given:
-        return None
-    if rank_by is not None and rank_by not in get_args(RankBy):
-        raise BookError(f"rank_by cannot be {rank_by!r}; use one of {', '.join(get_args(RankBy))}")
+def read_validation(validation: object) -> Matrix:
+    """Parse the argument `validation` of `quorum.sweep` as in a matrix. Raises BookError."""
     try:
-        return msgspec.convert(given | {"books": [""], "timeout_s": None}, Matrix)
+        return msgspec.convert({"validation": plain(validation), "books": [""], "timeout_s": None}, Matrix)
     except msgspec.ValidationError as error:
         example = '{"method": "walk_forward", "train_days": 500, "test_days": 125}'
         raise BookError(f"{Mismatch.of(error).sentence}; write for example validation={example}") from None

@@ -1,7 +1,7 @@
 """`quorum.backtest` and `quorum.sweep`: run one backtest, or a grid of backtests, from Python."""
 
 import warnings
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from datetime import date
 from functools import partial
@@ -17,13 +17,14 @@ from quorum.display.idle_options import IdleOption, unused_notes
 from quorum.files.overwriting import overwriting
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
-from quorum.replay.settings import BacktestOptions, Sources
-from quorum.reports.measures.sweep_outcomes import RankBy
-from quorum.research.alternatives import build_alternative, read_choosing, read_vary
+from quorum.replay.settings import BacktestOptions, Period, Sources
+from quorum.reports.measures.sweep_goal import Goal, listed
+from quorum.research.alternatives import build_alternative, read_validation, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints, paths_in
 from quorum.research.comparison import Sweep
-from quorum.research.experiments.combinations import settings_of
-from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
+from quorum.research.experiments.outputs import TABLE
+from quorum.research.experiments.plan import BookFile, ExperimentPlan
+from quorum.research.experiments.sweep_runner import local_pool, run_sweep
 from quorum.research.run import Run
 from quorum.research.scratch import kept_beside, scratch_folder
 from quorum.research.table import Naming
@@ -39,7 +40,7 @@ from quorum.runs.caveat import (
 )
 from quorum.runs.remarks import Remarks
 from quorum.runs.rundir import RUN_FILES, newest_run
-from quorum.runs.study import STUDY, STUDY_FILES, newest_study
+from quorum.runs.study import STUDY, STUDY_FILES
 from quorum.runs.time_span import parse_span
 from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import keys_restored
@@ -191,7 +192,8 @@ def sweep(
     force: bool = False,
     workers: int | None = None,
     validation: Mapping[str, object] | None = None,
-    rank_by: RankBy | None = None,
+    rank_by: str | Callable[[Any], float] | None = None,
+    constraint: str | Callable[[Any], bool] | Sequence[str | Callable[[Any], bool]] | None = None,
     **changes: object,
 ) -> Sweep:
     """Backtest every combination of the given values (a grid search), and rank the results.
@@ -224,8 +226,12 @@ def sweep(
             the sweep takes more than a few seconds.
         validation: How to test the choice out of sample, as in a matrix. With `{"method": "walk_forward",
             "train_days": 500, "test_days": 125}`, the best of each 500 trading days trades the next 125.
-        rank_by: `"sharpe"`, `"sortino"`, `"calmar"`, `"cagr_pct"`, `"total_return_pct"` or `"max_drawdown_pct"`.
-            Default: the total return. It decides `best`, and the winner of each split.
+        rank_by: The objective, which decides `best` and the winner of each split: the name of a measure, such as
+            `"sharpe"`, or a function of a row whose highest value wins, such as `lambda row: row.cagr_pct /
+            row.turnover`. Default: the total return.
+        constraint: What a combination must meet, or a list of such conditions: a comparison of varied settings,
+            measures and numbers, such as `"fast < slow"` or `"max_drawdown_pct < 10"`, or a function of a row. A
+            combination that its settings rule out is not run. One that its measures rule out cannot win.
         **changes: Settings that override the book's in all combinations.
 
     Returns:
@@ -245,11 +251,11 @@ def sweep(
     if vary is None and bars is not None and isinstance(book, Mapping):
         vary = book
         book = None
-    matrix = read_choosing(validation, rank_by)
+    matrix = read_validation(validation)
+    goal = Goal.of(rank_by, constraint)
     varied, alternatives = read_vary(vary) if vary or validation is None else ({}, {})
     overruled = sorted(varied.keys() & {*paths_in(changes), *paths_in({"strategy.with": params})})
     _warn(unused_notes([IdleOption(path, "is a setting that the sweep varies") for path in overruled]))
-    settings = settings_of(varied)
     followed = _followed(signal, weights)
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
     if callable(rule):  # a varied parameter needs no default
@@ -260,8 +266,13 @@ def sweep(
         data = in_sweep(with_allowed(data, allow), varied)
         built = build_book(data, path)
     _warn(unused)
-    sources = _in_zone(sources_of(built, path, archive, start, end, verdicts, cassette), naming)
-    folder = _folder(f"{built.name}-sweep", built, sources, varied, matrix) if out is None else Path(out)
+
+    def sources(row: Book, span: Period) -> Sources:
+        return _in_zone(_sources_over(row, path, archive, span, verdicts, cassette), naming)
+
+    period = _span(start, end)
+    inputs = built, sources(built, period), varied, matrix, goal.in_words()
+    folder = _folder(f"{built.name}-sweep", *inputs) if out is None else Path(out)
 
     # What is wrong with one of several signals or tables of weights refuses only its rows.
     refused: dict[tuple[str, Scalar], Caveat] = {}
@@ -270,25 +281,24 @@ def sweep(
             refused[kind, name] = refusal
             caveats = tuple(each for each in caveats or () if each not in own[suffix_of(name)])
 
-    sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path), refused)
+    file = BookFile(data, partial(build_alternative, path=path), sources)
+    kind = "sweep" if validation is None and rank_by is None else "experiment"
+    plan = ExperimentPlan.of_book(file, varied, period, matrix=matrix, goal=goal, refused=refused, kind=kind)
     with (
         refusals_for_python(has_frames=bars is not None),
         _word(out, force=force),
         closing(local_pool(workers)) as pool,
     ):
         refuse_unconfirmed(built, caveats or ())
-        done = sweeper.experiment_into(folder, pool, matrix) if matrix else sweeper.run_into(folder, pool)
-    outcomes, significance, is_interrupted, experiment = done
-    written = newest_study(folder)
-    if is_interrupted:
-        raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {written / TABLE}")
+        experiment, written, _ = run_sweep(plan, folder, pool)
+    if experiment.findings.is_interrupted:
+        done = f"{len(experiment.rows)} of {plan.count_candidates()} settings are complete"
+        raise KeyboardInterrupt(f"{done}, in {written / TABLE}")
     moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
-    if out is None and callable(rule):
-        files = STUDY_FILES["experiment" if matrix else "sweep"]
-        written = _renamed(written, f"{built.name}-sweep", (written / STUDY).read_bytes(), files)
+    if out is None and any(map(callable, (rule, rank_by, *listed(constraint)))):
+        written = _renamed(written, f"{built.name}-sweep", (written / STUDY).read_bytes(), STUDY_FILES[kind])
     of_frames = None if caveats is None else marked(built, caveats)
-    zone = naming.zone if naming else None
-    swept = Sweep(written, outcomes, significance, of_frames, experiment, zone, assumed=sweeper.assumed)
+    swept = Sweep(written, experiment, goal.in_words(), of_frames, naming.zone if naming else None)
     _warn((*moved, *Remarks.of("", swept.caveats).shown("swept.caveats")))
     return swept
 
@@ -403,11 +413,20 @@ def sources_of(
     cassette: Location | None,
 ) -> Sources:
     """Return a backtest's inputs: archive, period and recorded model answers. Raises BookError without an archive."""
+    return _sources_over(book, path, archive, _span(start, end), verdicts, cassette)
+
+
+def _span(start: str | date | None, end: str | date | None) -> Period:
+    first, last = (None if at is None else str(at) for at in (start, end))
+    return parse_span(first, last, ("start", "end"))
+
+
+def _sources_over(
+    book: Book, path: Path, archive: Location | None, span: Period, verdicts: Location | None, cassette: Location | None
+) -> Sources:
     if archive is None and not book.archive:
         raise BookError(f"{path}: has no archive; set `archive` in the book, or pass archive=PATH")
-    first, last = (None if at is None else str(at) for at in (start, end))
     place, recorded = (None if each is None else fspath(each) for each in (archive, verdicts))
-    span = parse_span(first, last, ("start", "end"))
     if cassette is None:
         return Sources.of(book, path, place, span, recorded)
 

@@ -55,8 +55,7 @@ def changed_settings(
         if place in stated:
             raise BookError(f"{place} is also in `params`; keep one")
     if rule is not None:
-        data["strategy"] = _with_rule(data.get("strategy", {}), rule, path.parent)
-        data = after_change(data, ["strategy.rule"])
+        data = with_values(data, {"strategy.rule": _rule_setting(rule)})
     if params is not None:
         data = after_change(_merged(data, {"strategy": {"with": plain(params)}}), ["strategy.with"])
     sections = {name: value for name, value in changes.items() if "." not in name and name != "instruments"}
@@ -102,19 +101,14 @@ def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:
     )
 
 
-def _with_rule(strategy: object, rule: object, folder: Path) -> object:
-    """Return a book's `strategy` with this rule. Its `with` stays only if it was written for the same rule."""
-    if not (isinstance(rule, str | PathLike) or callable(rule)):
+def _rule_setting(rule: object) -> Code | str:
+    """Return the argument `rule` as a book states it. A file is relative to the working directory, not to the book."""
+    if callable(rule):
+        return code_of(rule)
+    if not isinstance(rule, str | PathLike):
         raise BookError("rule must be a function, a .py file, or a rule of the library")
-    if not isinstance(strategy, dict):  # refused when the book is built
-        return strategy
-    named = code_of(rule) if callable(rule) else _located(fspath(rule), Path())
-    is_same = named == _located(str(strategy.get("rule")), folder)
-    return {name: value for name, value in strategy.items() if is_same or name != "with"} | {"rule": named}
-
-
-def _located(rule: str, folder: Path) -> str:
-    return str((folder / rule).resolve()) if rule.endswith(".py") else rule
+    name = str(fspath(rule))
+    return str(Path(name).resolve()) if name.endswith(".py") else name
 
 
 def _merged(old: Any, new: Any) -> Any:

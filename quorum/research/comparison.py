@@ -1,14 +1,15 @@
 """Results of several runs: two runs side by side, and the rows of a sweep."""
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from quorum.display.formats import parse_iso
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.sweep_outcomes import SweepOutcome, how_ranked, ranked, sweep_caveat_records, with_figures
+from quorum.reports.measures.sweep_outcomes import SweepOutcome, with_figures
 from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
@@ -16,8 +17,7 @@ from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
 from quorum.research.books import Location
 from quorum.research.charts import Figure, returns_chart, sweep_chart
-from quorum.research.experiments.outputs import Experiment
-from quorum.research.experiments.scoring import winner
+from quorum.research.experiments.summary import Experiment
 from quorum.research.out_of_sample import OutOfSample
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
@@ -98,10 +98,10 @@ class Sweep(Displayed):
 
     Attributes:
         folder: Path of the folder with `sweep.csv`, `sweep.html` and `daily_returns.parquet`. With `validation` or
-            `rank_by`, it has the files of a matrix instead, such as `experiment.html`.
+            `rank_by`, the page is also there as `experiment.html`.
         significance: A `Significance` on whether the best combination is more than luck.
-        results: A `Table` with the settings and metrics of each combination, the best first. Combinations that failed
-            or were refused are last, have no metrics, and say why under `failure`.
+        results: A `Table` with the settings and all measures of each combination, the best first. `excluded` says why
+            one cannot win. Those that failed or were refused are last, have no measures, and say why under `failure`.
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
         notes: Every sentence on the sweep: those caveats, the significance's, and what Quorum has assumed.
         out_of_sample: With `validation`, an `OutOfSample` with what the winners of the training days earned on the test
@@ -111,45 +111,41 @@ class Sweep(Displayed):
     def __init__(
         self,
         folder: Path,
-        outcomes: Sequence[SweepOutcome],
-        significance: Significance = NO_RESULT,
+        experiment: Experiment,
+        how_ranked: str,
         of_frames: Sequence[Caveat] | None = None,
-        experiment: Experiment | None = None,
         zone: str | None = None,
-        assumed: str = "",
     ) -> None:
-        self.significance = significance
-        self._outcomes = outcomes
+        summary = experiment.summary
+        significance = summary.significance or replace(NO_RESULT, sentence=summary.conclusion)
+        self.significance = replace(significance, caveats=experiment.uncoded_caveats)
         self.folder = folder.absolute()
-        columns = {**outcome_columns(outcomes), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
+        self._rows = experiment.rows
+        self._first = experiment.ranking[0]
+        self._how_ranked = how_ranked
+
+        columns = {**outcome_columns(self._rows), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
         columns["failure"] = TEXT, partial(_failure, has_frames=of_frames is not None)
-        if experiment:
-            self._ranked = list(outcomes)
-            self._how_ranked = how_ranked(experiment.summary.matrix.rank_by)
-            self._has_winner = winner(experiment.findings.ranking) is not None
-            caveats = list(experiment.caveats)
-        else:
-            self._ranked = ranked(outcomes)
-            self._how_ranked = how_ranked()
-            self._has_winner = any(each.traded_to_the_end for each in outcomes)
-            caveats = list(_caveats(outcomes))
-        self.results = Table.of(columns, self._ranked)
-        self.out_of_sample = OutOfSample(experiment, zone) if experiment and experiment.folds.paths else None
+        self.results = Table.of(columns, experiment.ranking)
+        self.out_of_sample = OutOfSample(experiment, zone) if summary.paths else None
+
+        caveats = experiment.caveats
         if of_frames is not None:
             caveats = [each.for_frames() for each in (*of_frames, *caveats)]
         self.caveats = tuple(map(CaveatSentence.of, by_weight(caveats)))
-        self._remarks = Remarks.of(assumed, warnings_of(caveats, "python", significance.caveats))
+        self._remarks = Remarks.of(summary.assumed, warnings_of(caveats, "python", experiment.uncoded_caveats))
         self.notes = self._remarks.in_full()
 
     @property
     def best(self) -> dict[str, Any]:
         """The settings of the best combination, ready for `quorum.backtest(book, **swept.best)`.
 
-        Reading this raises BookError if no combination traded to the end of the period.
+        Reading this raises BookError if no combination has traded to the end of the period and met the constraint.
         """
-        if not self._has_winner:
-            raise BookError("no combination traded to the end, so none is the best; `results` has the reasons")
-        best = self._ranked[0]
+        best = self._first
+        if best.excluded:
+            advice = "the column `excluded` of `results` has the reasons"
+            raise BookError(f"every combination is excluded, so none is the best; {advice}", code="no_winner")
         return best.setting | ({"replay.allow": list(best.allow)} if best.allow else {})
 
     def plot(self) -> Figure:
@@ -158,7 +154,7 @@ class Sweep(Displayed):
         Returns:
             A plotly figure. This needs the extra `research`.
         """
-        return sweep_chart(with_figures(self._outcomes))
+        return sweep_chart(with_figures(self._rows))
 
     def _parts(self) -> Sequence[str | Table]:
         tested = self.out_of_sample
@@ -173,13 +169,3 @@ def _failure(outcome: SweepOutcome, *, has_frames: bool) -> str | None:
         return outcome.failure or None
     refusal = outcome.refusal.for_frames() if has_frames else outcome.refusal
     return f"refused: {refusal.refusal('python')}"
-
-
-def _caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
-    for failure, count in Counter(one.error for one in outcomes if one.error).items():
-        finding = "{count} of {rows} settings failed: {why}"
-        yield Caveat.of("rows_excluded", finding, count=count, rows=len(outcomes), why=failure.removesuffix("."))
-    if idle := sum(not one.failure and not one.traded_to_the_end for one in outcomes):
-        finding = "{count} of {rows} settings stopped trading early, or never traded"
-        yield Caveat.of("rows_excluded", finding, count=idle, rows=len(outcomes))
-    yield from sweep_caveat_records(outcomes)

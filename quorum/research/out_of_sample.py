@@ -6,8 +6,7 @@ import numpy as np
 import pyarrow as pa
 
 from quorum.reports.measures.metrics import CURVE_METRICS
-from quorum.research.experiments.outputs import Experiment
-from quorum.research.experiments.summary import SplitResult
+from quorum.research.experiments.summary import Experiment, SplitResult
 from quorum.research.table import Displayed, Metrics, Returns, Table
 
 _METRICS = [each.name for each in CURVE_METRICS]
@@ -36,7 +35,7 @@ class OutOfSample(Displayed):
         own, held = (summary.paths[median.path], median.buy_and_hold) if median else ({}, {})
         self.metrics = Metrics.beside(_METRICS, book=own, buy_and_hold=held)
 
-        path = experiment.folds.paths[median.path] if median else []
+        path = experiment.findings.folds.paths[median.path] if median else []
         tests = [experiment.findings.tested[each][0] for each in path]
         days = np.array([day for test in tests for day in test.days], np.int64)
         self.returns = Returns(days, {"return": np.array([x for test in tests for x in test.returns], float)}, zone)

@@ -36,10 +36,12 @@ class SweptRow(msgspec.Struct, frozen=True):
     """Codes that the sweep's other rows have confirmed for this one."""
     data: int | None = None
     """Index of the rows that it has read in `SweptBooks.data`. Earlier releases stored none."""
+    inputs: Replayed | None = None
+    """Its inputs, if they are not those of the best row."""
 
 
 class SweptBooks(msgspec.Struct, frozen=True):
-    """The rows of a sweep, the best first, with the JSON of that row's book and the inputs that all rows share."""
+    """The rows of a sweep, the best first, with the JSON of that row's book and its inputs."""
 
     best: dict[str, Any]
     inputs: Replayed
@@ -54,6 +56,7 @@ class SweptBooks(msgspec.Struct, frozen=True):
         """Build from each row's book and result, in the order of their ranks."""
         best = _plain(results[0][0]) if results else {}
         rows = [replace(row, differences=list(_differences(best, _plain(book)))) for book, row in results]
+        rows = [replace(row, inputs=None) if row.inputs == inputs else row for row in rows]
         return cls(best, inputs, rows, list(data))
 
     @classmethod
@@ -63,7 +66,7 @@ class SweptBooks(msgspec.Struct, frozen=True):
             check_plain(folder)
             return msgspec.json.decode((folder / SWEPT).read_bytes(), type=cls)
         except FileNotFoundError:
-            advice = "only a sweep of one book with `quorum sweep BOOK.yaml --vary` has it"
+            advice = "only a sweep with results over one period has it"
             raise ArchiveError(f"{folder}: has no {SWEPT}, so its rows cannot be replayed; {advice}") from None
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{folder / SWEPT}: cannot be read: {error}") from None
@@ -76,6 +79,10 @@ class SweptBooks(msgspec.Struct, frozen=True):
         """Return what a row has read from the archive, if the sweep says so."""
         index = self.rows[rank - 1].data
         return self.data[index] if index is not None and 0 <= index < len(self.data) else None
+
+    def inputs_of(self, rank: int) -> Replayed:
+        """Return the inputs of a row; 1 is the best."""
+        return self.rows[rank - 1].inputs or self.inputs
 
     def book(self, rank: int) -> Book:
         """Return the book of a row; 1 is the best. Raises NotFoundError, or ArchiveError if the file is damaged."""

@@ -248,7 +248,7 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     if change.rule is not None:
         rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
     if rule != book.strategy.rule:
-        data = with_values(data, {"strategy.rule": rule, "strategy.with": {}})
+        data = with_values(data, {"strategy.rule": rule})
     if change.models is not None:
         known = [model.name for model in _models(book)]
         data = with_values(data, {"analysts.models": [one_of(known, name, "model") for name in change.models]})

@@ -40,7 +40,7 @@ class RowReplay(NamedTuple):
         swept = SweptBooks.read(sweep)
         book = swept.book(rank)
         row = swept.rows[rank - 1]
-        inputs = swept.inputs
+        inputs = swept.inputs_of(rank)
         if row.failure:
             raise ArchiveError(f"{sweep}: row {rank} has no result: {row.failure}")
         own, verdicts, cassette = (

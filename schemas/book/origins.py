@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal
 from msgspec import NODEFAULT, Meta, Struct
 from msgspec.structs import FieldInfo, fields
 
+from quorum.schemas.book.assignment import split_assignment
 from quorum.schemas.book.settings import MANY, Section
 
 Origin = Literal["user", "data", "default"]
@@ -45,7 +46,7 @@ class Origins(Section, frozen=True, kw_only=True, eq=False):
         """Return where the value at a dotted path came from."""
         if path in (self.stated or ()):
             return "user"
-        return "data" if path in map(_path_in, self.from_data) else "default"
+        return "data" if path in map(path_in, self.from_data) else "default"
 
 
 def entry(path: str, value: object) -> str:
@@ -57,8 +58,9 @@ def entry(path: str, value: object) -> str:
     return f"{path}={value}"
 
 
-def _path_in(listed: str) -> str:
-    return listed.partition("=")[0]
+def path_in(listed: str) -> str:
+    """Return the path of an `entry`."""
+    return split_assignment(listed)[0] or listed
 
 
 # A book's parsed YAML
@@ -85,7 +87,7 @@ def as_stated(written: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]:
     prefixes = tuple(f"{path}." for path in chosen)
     changed = dict(origins)
     for name in "assumed", "from_data":
-        changed[name] = [listed for listed in origins.get(name, ()) if not f"{_path_in(listed)}.".startswith(prefixes)]
+        changed[name] = [listed for listed in origins.get(name, ()) if not f"{path_in(listed)}.".startswith(prefixes)]
     if origins.get("stated") is not None:
         changed["stated"] = list(dict.fromkeys([*origins["stated"], *chosen]))
     return _with_section(written, changed)
@@ -127,7 +129,7 @@ def traced(
     derived from it. `defaults` has the defaults that follow the bar length, by their patterns.
     """
     written_paths = {path for path, *_ in _settings_in(book, written)}
-    chosen_paths = {_path_in(listed) for listed in (*given.assumed, *given.from_data)}
+    chosen_paths = {path_in(listed) for listed in (*given.assumed, *given.from_data)}
     stated = set()
     assumed = []
     from_data = [listed for listed in given.from_data if "=" not in listed]

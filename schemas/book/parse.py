@@ -330,17 +330,22 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
 
 
 def _for_rule(data: dict[str, Any], rule: object) -> dict[str, Any]:
-    """Return a book's parsed YAML without its rule's parameters, if a rule of the library is about to replace that.
+    """Return a book's parsed YAML without its rule's parameters, if another rule is about to replace that.
 
-    A file may be the next version of the rule, and gets them.
+    A file with the same name is the next version of the rule, and gets them.
     """
     strategy = data.get("strategy")
-    is_of_library = isinstance(rule, str) and not rule.endswith(".py")
-    if not (is_of_library and isinstance(strategy, dict) and strategy.get("with")):
+    if rule is None or not (isinstance(strategy, dict) and strategy.get("with")):
         return data
-    if strategy.get("rule", DEFAULT_RULE) == rule:
+    if _name_of(strategy.get("rule", DEFAULT_RULE)) == _name_of(rule):
         return data
     return marked(without_values(data, ["strategy.with"]), dropped=["strategy.with"])
+
+
+def _name_of(rule: object) -> str:
+    """Return the name of a rule that is given by its name, its path, its code, or its code as a run has stored it."""
+    file = rule.get("file") if isinstance(rule, dict) else getattr(rule, "file", rule)
+    return str(file).replace("\\", "/").rpartition("/")[2].removesuffix(".py")
 
 
 def _steps(data: dict[str, Any], path: str) -> list[str]:

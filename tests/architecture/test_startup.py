@@ -91,7 +91,7 @@ def test_the_server_starts_without_what_only_its_jobs_need() -> None:
 
 
 def test_a_replay_or_a_sweep_starts_without_arrow_functions() -> None:
-    sweep = "quorum.research.experiments.shared_data, quorum.research.experiments.sweep_questions"
+    sweep = "quorum.research.experiments.shared_data, quorum.research.experiments.model_answers"
     probe = f"import sys, quorum.replay.run, {sweep}; "
     subprocess.run([sys.executable, "-c", probe + "assert 'pyarrow.compute' not in sys.modules"], cwd=ROOT, check=True)
 

@@ -39,7 +39,7 @@ def vote(q):
 
 @pytest.fixture
 def stub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StubModel]:
-    monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
+    monkeypatch.setattr("quorum.cli.backtest.sweep.pool_of", lambda *_: InProcess())
     prices = zip([CLOSES[0], *CLOSES], CLOSES, strict=False)
     rows = [bar(BTC, k, b, open=a, high=max(a, b), low=min(a, b)) for k, (a, b) in enumerate(prices)]
     archive(tmp_path / "archive", bars=rows)

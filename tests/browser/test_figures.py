@@ -8,19 +8,17 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from quorum.books.combinations import settings_of
 from quorum.display.formats import MINUS, percent
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
-from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.sweep import MAX_LABELLED, STOPPED
-from quorum.reports.pages.sweep_page import write_sweep_page
-from quorum.research.experiments.combinations import settings_of
 from quorum.research.gap.chain import Gap, GapCause, GapLink
 from quorum.research.gap.page import write_gap
 from quorum.schemas.book.parse import Scalar
 from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, press, wait_until_drawn
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
-from tests.support.replay.fake_run import book_of
+from tests.support.research.sweeps import write_page
 
 TOY = "TOY/USD@x"
 
@@ -38,7 +36,7 @@ def open_sweep(page: Page, folder: Path, varied: Mapping[str, Sequence[Scalar]])
         )
         for n, setting in enumerate(settings_of(varied))
     ]
-    write_sweep_page(book_of("A"), outcomes, NO_RESULT, folder / "sweep.html")
+    write_page(outcomes, folder / "sweep.html")
     open_file(page, folder / "sweep.html")
 
 

@@ -54,6 +54,15 @@ def test_too_few_examples_are_refused() -> None:
         list(walk_forward(examples(0.0), 20, 0))
 
 
+def test_the_days_that_a_book_holds_back_are_neither_learned_nor_tested(tmp_path: Path) -> None:
+    held_back = "--set=replay.from=2024-01-02", "--set=replay.to=2024-01-04"
+    assert (
+        quorum("models", "train", "boost", EXAMPLES / "btc.yaml", *held_back, "--folds=1", "--out", tmp_path).code == 0
+    )
+    tested = json.loads((tmp_path / "run" / "summary.json").read_text())
+    assert "2024-01-02T12" < tested["start"] < tested["end"] < "2024-01-04T01"
+
+
 def test_the_rule_trades_each_period_as_if_later_data_did_not_exist(tmp_path: Path) -> None:
     out = tmp_path / "boost"
     train = ("models", "train", "boost", EXAMPLES / "btc.yaml", "--out", out, "--to", "2024-01-04", "--folds", "2")

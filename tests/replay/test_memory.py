@@ -26,7 +26,7 @@ from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import QuestionAsked, requests_of
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import bars, book, record, replay
-from tests.support.research.sweeps import ask_for_sweep, sweep
+from tests.support.research.sweeps import sweep
 
 RULE = StrategySettings(mode="advisory")
 SHOWN = RagSettings(show_to_models=True, min_weighted_win_rate=0, min_similarity=0.1)
@@ -87,7 +87,6 @@ def test_a_sweep_records_the_questions_of_each_setting(stub: StubModel, tmp_path
     data = msgspec.to_builtins(book(stub, strategy=RULE, rag=SHOWN))
     settings: list[Setting] = [{"venue.taker_bps": 1.0}, {"venue.taker_bps": 20.0}]
     sources = Sources(archive=tmp_path / "archive", cassette=tmp_path / "cassette")
-    ask_for_sweep(data, settings, sources)
     assert [outcome.failure for outcome in sweep(data, settings, sources, 1)] == ["", ""]
 
 
@@ -99,7 +98,7 @@ def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Pat
     settings: list[Setting] = [{"venue.taker_bps": fee, "budget.per_run_usd": f"{cap:.4f}"} for fee in (1, 20, 40)]
     sources = Sources(archive=tmp_path / "archive", cassette=tmp_path / "shared")
     with pytest.raises(QuorumError, match="over budget"):
-        ask_for_sweep(msgspec.to_builtins(rules), settings, sources)
+        sweep(msgspec.to_builtins(rules), settings, sources, 1)
     assert 0 < (stub.prompt_tokens * 2 + stub.reply_tokens * 10) / 1e6 <= cap
 
 

@@ -9,19 +9,21 @@ import msgspec
 import pytest
 import yaml
 
+from quorum.books.combinations import settings_of
 from quorum.books.files import build_book
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions as RunSettings
 from quorum.replay.settings import Sources
 from quorum.reports.measures.halts import Stop
-from quorum.reports.measures.sweep_outcomes import SettingsWatch, SweepOutcome, ranked, without_effect
+from quorum.reports.measures.sweep_outcomes import SettingsWatch, SweepOutcome, without_effect
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.combinations import settings_of
+from quorum.research.experiments.plan import Configuration
+from quorum.research.experiments.scoring import ranked, score
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
 from tests.support.replay.fake_run import book_of
-from tests.support.research.sweeps import book_with, sweep
+from tests.support.research.sweeps import book_with, plan_of, sweep
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCES = Sources(archive=EXAMPLES / "archive", end_ns=1_704_240_000_000_000_000)
@@ -54,24 +56,23 @@ def test_each_outcome_equals_a_single_replay_of_its_book(
         assert outcome.metrics == {name: alone.metrics[name] for name in outcome.metrics}
 
 
-def test_ranks_runs_that_stopped_early_below_runs_that_kept_trading() -> None:
+def test_ranks_runs_that_stopped_early_below_runs_that_kept_trading(data: dict[str, Any]) -> None:
     stop = Stop(at="2024-01-02T00:00:00.000Z", why="a breaker tripped", idle_days=4.0)
     traded = SweepOutcome(setting={"a": 1}, fills=2, metrics={"total_return_pct": -10})
     lost = SweepOutcome(setting={"a": 2}, fills=2, metrics={"total_return_pct": -91})
     stopped = SweepOutcome(setting={"a": 3}, fills=2, metrics={"total_return_pct": 20}, stopped=stop)
     never = SweepOutcome(setting={"a": 4}, metrics={"total_return_pct": 0})
     broken = SweepOutcome(setting={"a": 5}, failure="no")
-    assert ranked([never, stopped, lost, broken, traded]) == [traded, lost, stopped, never, broken]
+    plan = plan_of(data, [{}], SOURCES)
+    runs = never, stopped, lost, broken, traded
+    scores = [score(Configuration("", "", tuple(run.setting.items())), [[run]], plan) for run in runs]
+    assert [one.candidate.setting["a"] for one in ranked(scores, plan.goal)] == [1, 2, 3, 4, 5]
 
 
 @pytest.mark.slow
 def test_reports_whether_each_run_traded_to_the_end(data: dict[str, Any]) -> None:
-    stopped, never, traded = sweep(
-        data,
-        [{"breakers.max_drawdown_pct": 0.1}, {"instruments.0.min_notional": 10**7}, {"risk.order_pct": 5}],
-        SOURCES,
-        workers=1,
-    )
+    settings = {"breakers.max_drawdown_pct": 0.1}, {"instruments.0.min_notional": 10**7}, {"risk.order_pct": 5}
+    stopped, never, traded = (sweep(data, [setting], SOURCES, workers=1)[0] for setting in settings)
     assert stopped.stopped is not None
     assert "the drawdown breaker tripped at 0.1" in stopped.stopped.why
     assert (stopped.traded_to_the_end, never.traded_to_the_end, traded.traded_to_the_end) == (False, False, True)
@@ -172,11 +173,6 @@ def test_rejects_a_setting_path_that_does_not_exist(data: dict[str, Any]) -> Non
 def test_rejects_too_many_combinations() -> None:
     with pytest.raises(BookError, match="1,000,000 combinations"):
         settings_of({"a": range(1000), "b": range(1000)})
-
-
-def test_rejects_varying_instrument_ids(data: dict[str, Any]) -> None:
-    with pytest.raises(BookError, match="cannot vary instrument ids or text keys"):
-        sweep(data, settings_of({"instruments.0.id": ["BTC/USD@synthetic", "ETH/USD@synthetic"]}), SOURCES, 1)
 
 
 def test_rejects_a_missing_archive(data: dict[str, Any], tmp_path: Path) -> None:

@@ -22,7 +22,6 @@ from pyarrow import csv
 
 import quorum
 from quorum.replay.engine import Engine
-from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.books import changed_settings
 from tests.support.cli.commands import EXAMPLES, refusal
 from tests.support.cli.commands import quorum as command
@@ -322,13 +321,14 @@ def test_the_best_row_of_a_sweep_equals_its_replay() -> None:
 
 
 def test_failed_and_idle_settings_are_reported_and_never_the_best() -> None:
-    idle = SweepOutcome(setting={"x": "a"}, end_equity=9, metrics={"total_return_pct": 0.0})
-    swept = quorum.Sweep(Path(), [SweepOutcome(setting={"x": 1}, failure="broke"), idle])
-    assert swept.results.select(["x", "end_equity"]).to_pydict() == {"x": ["a", "1"], "end_equity": [9, None]}
-    assert swept.caveats == (
-        "1 of 2 settings failed: broke.",
-        "1 of 2 settings stopped trading early, or never traded.",
-    )
+    Path("r.py").write_text("from quorum import rule\n@rule\ndef wanted(bar, last, divisor=10): return 0 / divisor")
+    with pytest.warns(quorum.CaveatWarning):
+        swept = quorum.sweep(BOOK, {"divisor": [0, 5]}, rule="r.py", workers=1, **SHORT)
+    assert swept.results.select(["excluded", "fills"]).to_pydict() == {
+        "excluded": ["never traded", "failed"],
+        "fills": [0, None],
+    }
+    assert [each.values["count"] for each in swept.caveats if each.code == "rows_excluded"] == [1, 1]
     with pytest.raises(quorum.QuorumError, match="none is the best"):
         dict(swept.best)
 

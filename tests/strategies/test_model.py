@@ -12,7 +12,7 @@ from quorum.agents.desk import Desk
 from quorum.books.files import load_book
 from quorum.market.frame import Frame
 from quorum.replay.audit.run import audit
-from quorum.research.experiments.sweep_runner import TABLE
+from quorum.research.experiments.outputs import TABLE
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError

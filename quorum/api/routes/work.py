@@ -31,6 +31,7 @@ from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
 from quorum.connectors.extras import command_for
 from quorum.display.choices import one_of
 from quorum.replay.difference.changes import Changeable
+from quorum.reports.measures.metrics import METRICS
 from quorum.runs.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
 from quorum.runs.rundir import BOOK, REPORT
 from quorum.runs.study import STUDY
@@ -91,6 +92,8 @@ class BookForm(msgspec.Struct):
     """Whether the base trades weights, whose size no vote changes."""
     swept: int = 0
     """The number of runs that a sweep would make."""
+    measures: dict[str, str] = {}
+    """The labels of the measures by which a sweep can rank, by name."""
     commands: dict[str, str] = {}
     errors: dict[str, str] = {}
     problems: dict[str, Problem] = {}
@@ -217,6 +220,7 @@ def check_draft(request: Request, caller: Caller, sources: Served, draft: BookDr
         planner.instruments,
         planner.chosen,
         planner.has_portfolio,
+        measures={name: metric.label for name, metric in METRICS.items()},
     )
     with suppress(QuorumError):  # it is also the error of the action `sweep`
         form.swept = planner.swept
@@ -234,7 +238,8 @@ async def start_job(jobs: Working, caller: Caller, sources: Served, body: JobReq
     """Replay or sweep a draft, estimate the cost of its questions, save it as a book, or start it on paper.
 
     With `max_usd`, models are asked, which needs `spend`. A paper book needs `operate`, and stops with the server.
-    With the id of a paper book that is down as `base`, the action `paper` continues it.
+    With the id of a paper book that is down as `base`, the action `paper` continues it. With the `name` of an
+    interrupted sweep, as in its `resumption`, the action `sweep` resumes it.
     """
     if body.action == "paper":
         require(caller, "operate")

@@ -11,11 +11,8 @@ from quorum.runs.atomic_folder import NewFolder, other_files
 from quorum.runs.label import LABEL
 from quorum.runs.replacing import irreplaceable
 from quorum.runs.rundir import BOOK, RUN_FILES, SUMMARY
-from quorum.runs.study import BACKTESTS, STUDY_FILES, Study
+from quorum.runs.study import BACKTESTS, STUDY_FILES, Study, check_not_running
 from quorum.schemas.errors import ArchiveError
-
-_RESUMING = f"{BACKTESTS}-wal"
-"""Exists while an experiment runs, and after it was killed."""
 
 
 def delete_result(folder: Path) -> list[str]:
@@ -27,9 +24,8 @@ def delete_result(folder: Path) -> list[str]:
     if (folder / BOOK).exists():
         _check_replaceable(folder)
         names: tuple[str, ...] = RUN_FILES
-    elif (folder / _RESUMING).exists():
-        raise ArchiveError(f"{folder}: is an experiment that has not ended; wait for it, or resume it")
     else:
+        check_not_running(folder)
         names = (*STUDY_FILES[Study.read(folder).kind], BACKTESTS)
     with overwriting(force=True), NewFolder(folder, (*names, LABEL)) as nothing:  # the page has asked
         nothing.publish()

@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from itertools import count, pairwise, product
+from itertools import count, pairwise
 from math import prod
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, cast, get_args, get_type_hints
@@ -20,6 +20,7 @@ from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHan
 from quorum.api.run_folders import named_folder
 from quorum.api.work.jobs import Action, JobPlan
 from quorum.api.work.workspace import CASSETTE, EXAMPLES, RUNS, Workspace
+from quorum.books.combinations import settings_of
 from quorum.books.copying import copied, require_data, settings_of_run
 from quorum.books.files import written_settings
 from quorum.books.fitting import Fitted, fitted_to_inventory
@@ -33,7 +34,9 @@ from quorum.files.strict_yaml import parse_yaml
 from quorum.files.user_folders import books_folder
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Changeable, ModelOption, SettingOption, WhatIfChange
+from quorum.reports.measures.sweep_goal import Goal
 from quorum.reports.pages.compare import Finished
+from quorum.runs.study import Study
 from quorum.runs.time_span import as_setting, parse_span
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
@@ -42,7 +45,7 @@ from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.book.strategy import DEFAULT_RULE
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
 
@@ -95,6 +98,13 @@ class BookDraft(WhatIfRequest):
         max_length=10,
         description="For a sweep: the values of each setting, as A,B,C or as FROM:TO:STEP or FROM to TO by STEP.",
         examples=[{"risk.order_pct": "5:50:5"}],
+    )
+    rank_by: Word = Field(default="", description="For a sweep: the measure by which to rank. Default: the return.")
+    constraints: list[Word] = Field(
+        default=[],
+        max_length=10,
+        description="For a sweep: comparisons of varied settings, measures and numbers that the best row must meet.",
+        examples=[["max_drawdown_pct < 10"]],
     )
 
 
@@ -295,7 +305,14 @@ class Planner:
     @property
     def swept(self) -> int:
         """The number of runs that a sweep makes."""
-        return prod(map(len, self.varied.values())) if self.varied else 0
+        count = prod(map(len, self.varied.values())) if self.varied else 0
+        return len(self._rows) if 0 < count <= MAX_SWEPT else count
+
+    @cached_property
+    def _rows(self) -> list[dict[str, Scalar]]:
+        """The combinations that a sweep runs."""
+        goal = Goal.of(self._draft.rank_by or None, self._draft.constraints)
+        return goal.allowed(settings_of(self.varied))
 
     def plan(self, action: Action, *, is_preview: bool = False) -> JobPlan:
         """Return the `quorum` commands that carry out an action, such as "replay" or "save", on the drafted book.
@@ -348,7 +365,19 @@ class Planner:
             book = self._book(settings)
         rows = self._swept_books(settings, book, is_preview=is_preview) if action == "sweep" else ()
         name = book.name if action == "paper" else name
-        return JobPlan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
+        plan = JobPlan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
+        return self._resuming(plan, file) if action == "sweep" else plan
+
+    def _resuming(self, plan: JobPlan, file: str) -> JobPlan:
+        """Return a sweep's plan. If it was interrupted and its book is unchanged in `file`, it only resumes."""
+        workspace = self.workspace
+        out = f"{RUNS}/{plan.name}"
+        with suppress(QuorumError):  # the name is then free, or simply taken
+            workspace.check_own(workspace.root / out)
+            is_interrupted = Study.read(workspace.root / out).is_interrupted and file in workspace.books()
+            if is_interrupted and self._book(written_settings(workspace.root / file)) == plan.books[0]:
+                return msgspec.structs.replace(plan, commands=plan.commands[-1:], creates=[], extends=out)
+        return plan
 
     def _swept_books(self, settings: dict[str, Any], book: Book, *, is_preview: bool) -> list[Book]:
         if not self.swept:
@@ -356,8 +385,7 @@ class Planner:
         if self.swept > MAX_SWEPT:
             advice = "use fewer values, or sweep in a terminal"
             raise BookError(f"these are {self.swept:,} runs, and a page starts up to {MAX_SWEPT:,}; {advice}")
-        rows = [dict(zip(self.varied, values, strict=True)) for values in product(*self.varied.values())]
-        built = [rows[0], rows[-1]] if is_preview else rows
+        built = [self._rows[0], self._rows[-1]] if is_preview else self._rows
         books = [self._book(in_sweep(with_values(settings, row), self.varied)) for row in built]
         if any(each.asked != book.asked for each in books):  # spending was judged by the models of `book`
             raise BookError("a sweep from a page cannot vary which models are asked; use a terminal")
@@ -387,6 +415,8 @@ class Planner:
             options += _set({"on_unrecorded": "ask" if may_ask else "fallback"})
         if action == "sweep":
             options += [word for path, text in draft.vary.items() for word in ("--vary", _vary(path, text))]
+            options += [f"--rank-by={draft.rank_by}"] if draft.rank_by else []
+            options += [f"--constraint={text}" for text in draft.constraints]
         return [action, file, *options, "--out", f"{RUNS}/{name}"]
 
     def _cap(self, book: Book) -> list[str]:

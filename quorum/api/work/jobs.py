@@ -53,7 +53,7 @@ class JobPlan(msgspec.Struct, frozen=True):
     """What was checked. The commands read their files again, and refuse any other book."""
     spends: bool = False
     extends: str = ""
-    """The existing archive to which an import adds, which then is its result."""
+    """The existing archive to which an import adds, or the sweep that is resumed, which then is its result."""
     form: dict[str, Any] = {}
     """The request that has asked for the job."""
 

@@ -54,7 +54,9 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.books.files import archive_of, load_book
+    from msgspec.structs import replace
+
+    from quorum.books.files import load_book
     from quorum.cli.backtest.replay_summary import completed
     from quorum.replay.settings import BacktestOptions
 
@@ -63,8 +65,11 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
         raise BookError(f"{path}: `quorum why` calls no models; run `quorum replay`, then name the folder of that run")
     with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
         out = Path(scratch) / "run"
-        end_ns = None if at is None else at + 7 * NS_PER_DAY  # the log must reach `at` even over a long weekend
-        completed(book, BacktestOptions(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False))
+        options = BacktestOptions.of(book, path, archive, (None, None), None, out=out, report=False)
+        if at is not None:
+            enough = max(at, options.start_ns or at) + 7 * NS_PER_DAY  # the log must reach `at` over a long weekend
+            options = replace(options, end_ns=min(enough, options.end_ns or enough))
+        completed(book, options)
         timeline = read_timeline(out)
     timeline.caveats.append(f"This is a backtest of {path}. For the live book, run `quorum why {book.name}`.")
     return timeline

@@ -94,8 +94,9 @@ def check(
     """
     from tempfile import TemporaryDirectory
 
-    from quorum.books.files import admit_book, archive_of, read_settings
+    from quorum.books.files import admit_book, read_settings
     from quorum.replay.rule_check import check_book, first_events
+    from quorum.replay.settings import Sources
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.strategies.confined_process import confined
     from quorum.strategies.library import file_of_rule
@@ -113,9 +114,9 @@ def check(
     with TemporaryDirectory() as folder:
         if is_alone:
             write_archive(Path(folder), Scenario(SYNTHETIC, SYNTHETIC_DAYS, flash_crash=True, gaps=True))
-        place = Path(folder) if is_alone else archive_of(book, file, archive)
-        market, texts = first_events(book, place, events)
-    heading = f"{code} on {'a synthetic market' if is_alone else place}\n"
+        sources = Sources.of(book, file, folder if is_alone else archive, (None, None), None)
+        market, texts = first_events(book, sources, events)
+    heading = f"{code} on {'a synthetic market' if is_alone else sources.archive}\n"
     # Said here, because the file could suppress what its own process says.
     heading += f"  {'safety':<13} not checked: a strategy is ordinary Python, and may do whatever you may\n"
     files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))

@@ -115,7 +115,7 @@ def arena(
         return
 
     from quorum.books.files import cassette_of
-    from quorum.cli.backtest.matrix import pool_of
+    from quorum.cli.backtest.sweep import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.entrants import PROTOCOLS, ArenaOptions, field_of

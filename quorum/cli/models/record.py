@@ -40,7 +40,7 @@ def record(
     Example: quorum models record btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
     from quorum.archive.reader.archive import open_archive
-    from quorum.books.files import archive_of, cassette_of, load_book, period_of
+    from quorum.books.files import cassette_of, load_book
     from quorum.connectors.models.running_costs import unbudgeted
     from quorum.replay.cassette.batches import submitted
     from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, record_span, unanswered, unusable
@@ -56,7 +56,8 @@ def record(
         raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
     if not (cassette := cassette or cassette_of(read, book)):
         raise BookError(f"{book}: names no cassette; add --cassette DIR, or set replay.cassette")
-    span = ArchiveSpan(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
+    sources = Sources.of(read, book, archive, parse_span(start, end), None, cassette=cassette)
+    span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
     source = open_archive(span.archive, read, span.start_ns, span.end_ns)
     warn(*of_text_keys(read, source), *of_web_search(read))
     if estimate:
@@ -67,7 +68,6 @@ def record(
             say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
         return
     if unbudgeted(read):
-        sources = Sources(archive=span.archive, start_ns=span.start_ns, end_ns=span.end_ns)
         confirm_recording([read], sources, cassette, yes=yes)
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():

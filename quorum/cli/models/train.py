@@ -370,16 +370,17 @@ def boost(
 ) -> None:
     """Train gradient-boosted trees as a rule, and test them walk-forward.
 
-    The second half of the data is divided into test periods. For each period, a model is trained only on earlier
-    outcomes. One backtest then trades the periods in turn, with the book's costs and limits but without voters.
-    Finally, a model for future use is trained on all the data.
+    The second half of the book's period is divided into test periods. For each of them, a model is trained only on
+    earlier outcomes. One backtest then trades the periods in turn, with the book's costs and limits but without
+    voters. Finally, a model for future use is trained on the book's whole period.
 
     To use other features, edit boost.py in the output folder and train again. See docs/strategies.md.
 
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """
-    from quorum.archive.reader.archive import open_archive
-    from quorum.books.files import archive_of, build_book, read_settings
+    from msgspec.structs import replace
+
+    from quorum.books.files import build_book, read_settings
     from quorum.cli.backtest.replay_summary import run_replay
     from quorum.display.console import ProgressBar
     from quorum.replay.settings import BacktestOptions
@@ -392,11 +393,11 @@ def boost(
     from quorum.user_code.consent import claiming, gets_keys, vouch_for
 
     untrained = untrained_rule(out)
-    start_ns, end_ns = parse_span(start, end)
+    span = parse_span(start, end)
     settings = read_settings(book, overrides, archive)
     plain = build_book(without_votes(settings, untrained), book)
-    source = archive_of(plain, book, archive)
-    data = open_archive(source, plain, start_ns, end_ns)
+    sources = BacktestOptions.of(plain, book, archive, span, None, out=out / "run")
+    data = sources.opened(plain)
     features = FeatureRows(plain, untrained)
     examples = train.examples_of(features, data, horizon)
     with ProgressBar() as bar:
@@ -407,7 +408,7 @@ def boost(
     rule = read_code(out / RULE)
     trained = build_book(without_votes(settings, vouch_for(rule) if gets_keys(untrained) else rule), book)
     since_ns = int(periods[0].since) * NS_PER_S
-    run_replay(trained, BacktestOptions(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns))
+    run_replay(trained, replace(sources, start_ns=since_ns))
     say("Each period of this backtest was traded by a model that knew only earlier outcomes.")
     say(f"To trade it, set strategy.rule to {out / RULE}, and keep bars of {plain.features.bar_s} s")
 

@@ -1,6 +1,6 @@
-"""The outcomes of a sweep: the result of each setting, their ranking, and the settings that made no difference."""
+"""The outcomes of a sweep: the result of each setting, and the settings that made no difference."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Literal
 
@@ -16,7 +16,6 @@ from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.swings import Swings
 from quorum.reports.measures.trades import Activity
 from quorum.runs.caveat import Caveat, RefusedRunError
-from quorum.runs.remarks import warnings_of
 from quorum.runs.swept_books import SweptRow
 from quorum.runs.trial_log import LoggedTrial
 from quorum.schemas.base import Event
@@ -28,9 +27,6 @@ from quorum.schemas.events.execution import OrderFilled
 
 Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""
-RankBy = Literal["sharpe", "sortino", "calmar", "cagr_pct", "total_return_pct", "max_drawdown_pct"]
-USUAL_RANK_BY: RankBy = "total_return_pct"
-Rank = tuple[bool, bool, float]
 
 
 class VoteWatch(msgspec.Struct, frozen=True):
@@ -103,6 +99,8 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """Digests of the user's modules that its process had imported, by path. Set only until it is stored."""
     failure: str = ""
     """Why the run has no figures: it failed, or was refused."""
+    excluded: str = ""
+    """Why it cannot be the best of its sweep, if so."""
     refusal: Caveat | None = None
     """The finding for which it was refused."""
     allow: tuple[str, ...] = ()
@@ -133,41 +131,15 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def held(self) -> SweepOutcome:
         """The same days, with what buy and hold has done on them in place of the book."""
-        return replace(self, returns=self.market, swings=self.market_swings, metrics={})
+        return replace(self, returns=self.market, swings=self.market_swings, metrics={}, activity=None)
 
     @property
     def traded_to_the_end(self) -> bool:
         """Whether the book traded and could do so to the end of its run."""
         return self.fills > 0 and self.stopped is None
 
-    @property
-    def rank(self) -> Rank:
-        """The key by which a sweep is sorted."""
-        return rank_of(self.metrics, USUAL_RANK_BY, can_win=self.traded_to_the_end)
-
-
-def merit_of(metrics: Mapping[str, float | None], rank_by: RankBy) -> float | None:
-    """Return the metric to rank by, signed so that higher is better."""
-    value = metrics.get(rank_by)
-    return -value if value and rank_by == "max_drawdown_pct" else value
-
-
-def rank_of(metrics: Mapping[str, float | None], rank_by: RankBy, *, can_win: bool) -> Rank:
-    """Return the key that sorts the rows of sweeps, matrices and splits: the best first, those without figures last."""
-    return not metrics, not can_win, -(merit_of(metrics, rank_by) or 0.0)
-
-
-def how_ranked(rank_by: RankBy = USUAL_RANK_BY) -> str:
-    """Return the rule of a ranking as a sentence."""
-    return f"Ranked by {rank_by}; a row that failed, was refused, stopped early or never traded cannot be the best."
-
 
 HOW_PROVED = "Proved means that the full engine computed the row, and says nothing of skill. Other rows were screened."
-
-
-def ranked(outcomes: Iterable[SweepOutcome]) -> list[SweepOutcome]:
-    """Sort a sweep's results, the best first."""
-    return sorted(outcomes, key=lambda outcome: outcome.rank)
 
 
 def with_figures(outcomes: Iterable[SweepOutcome]) -> list[SweepOutcome]:
@@ -179,12 +151,13 @@ def refuse_if_none_is_left(outcomes: Collection[SweepOutcome]) -> None:
     """Raise RefusedRunError if refusals have left no row with figures."""
     refused = next((outcome for outcome in outcomes if outcome.refusal), None)
     if refused and refused.refusal and not with_figures(outcomes):
-        row = f"No row has figures. With {_values_in_words(refused.setting)}: " if refused.setting else ""
+        row = f"No row has figures. With {values_in_words(refused.setting)}: " if refused.setting else ""
         refusal = replace(refused.refusal, finding=row + refused.refusal.finding)
         raise RefusedRunError(refusal.refusal("terminal"), refusal)
 
 
-def _values_in_words(setting: Setting) -> str:
+def values_in_words(setting: Setting) -> str:
+    """Return a combination as in "risk.order_pct 5, strategy.stop_atr 2"."""
     return ", ".join(f"{place} {value}" for place, value in setting.items())
 
 
@@ -196,7 +169,7 @@ def of_refused_rows(outcomes: Collection[SweepOutcome]) -> Iterator[Caveat]:
             rows_by_code.setdefault(outcome.refusal.code, []).append((outcome.setting, outcome.refusal))
     for rows in rows_by_code.values():
         setting, refusal = rows[0]
-        values = _values_in_words(setting)
+        values = values_in_words(setting)
         finding = f"Refused, and so without figures: {len(rows):,} of {len(outcomes):,} rows. With {values}: "
         yield replace(refusal, finding=finding + refusal.finding, is_refusal=True)
 
@@ -238,17 +211,6 @@ def of_ranking(ranking: Sequence[SweepOutcome]) -> Iterator[Caveat]:
     for row in rows:
         yield from (each for each in row.caveats if each.code not in seen)
         seen.update(each.code for each in row.caveats)
-
-
-def sweep_caveat_records(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
-    """Yield what to know before quoting a sweep."""
-    yield from of_refused_rows(outcomes)
-    yield from of_ranking(ranked(outcomes))
-
-
-def sweep_caveats(outcomes: Sequence[SweepOutcome], of_significance: Iterable[str] = ()) -> list[str]:
-    """Return the sentences of `sweep_caveat_records` and those of the sweep's test for luck, by weight."""
-    return warnings_of(sweep_caveat_records(outcomes), "terminal", of_significance)
 
 
 _Level = float | Literal["price", "other"]

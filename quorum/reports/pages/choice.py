@@ -4,7 +4,6 @@ Sweeps and experiments store their choice, so that `quorum explain` can judge it
 come from anyone; reading it runs no code.
 """
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -19,11 +18,11 @@ from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Significance, judge
 from quorum.reports.measures.caveats.settings import of_intervals
 from quorum.reports.measures.own_time import days_of_curve
-from quorum.reports.measures.sweep_outcomes import SweepOutcome, ranked, with_figures
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, trial_of_run
 from quorum.runs.rundir import BOOK, RunDir, not_a_run
+from quorum.runs.study import STUDY, Study
 from quorum.runs.trial_log import LoggedTrial, count_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
@@ -94,27 +93,6 @@ def write_choice(choice: Choice | None, folder: Path) -> None:
     (folder / CHOSEN).write_bytes(msgspec.json.encode(chosen) + b"\n")
 
 
-def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | None:
-    """Return a sweep's best run and its competitors over its own days, or None if no run has a daily return."""
-    best = next(iter(ranked(with_figures(outcomes))), None)
-    if best is None or not best.days[best.idle_days :]:
-        return None
-    rows = [row for row, outcome in enumerate(outcomes) if outcome.days == best.days]
-    stopped = [f"The judged run stopped trading on {best.stopped.day}."] if best.stopped else []
-    chosen = Chosen(
-        row=outcomes.index(best),
-        name=", ".join(f"{place} {value}" for place, value in best.setting.items()),
-        trades=best.trades,
-        periods_per_year=int(best.setting.get("periods_per_year", book.periods_per_year)),
-        trials=tuple(outcome.trial for outcome in outcomes),
-        caveats=(*stopped, *of_intervals(book), *hindsight_caveats(book)),
-    )
-    returns = np.array([outcomes[row].returns for row in rows]).T
-    cash = np.array([outcomes[row].cash or np.zeros(len(best.days)) for row in rows]).T
-    own = slice(best.idle_days, None)
-    return Choice(chosen, rows, np.array(best.days[own]), returns[own], np.array(best.market[own]), cash[own])
-
-
 def hindsight_caveats(book: Book) -> list[str]:
     """Return a warning if the book's language models may know the backtest's period from their training data."""
     warning = (
@@ -128,6 +106,8 @@ def read_choice(folder: Path) -> Choice:
     """Read the folder of a run, a sweep or an experiment. Raises ArchiveError if it is none of them, or damaged."""
     if not folder.is_dir():
         raise not_a_run(folder)
+    if (folder / STUDY).is_file() and Study.read(folder).is_interrupted:
+        raise ArchiveError(f"{folder}: this sweep has not finished; repeat its command to resume it", code="partial")
     is_stored = (folder / CHOSEN).is_file()
     if not is_stored and not (folder / BOOK).is_file():
         raise ArchiveError(

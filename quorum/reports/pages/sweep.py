@@ -37,13 +37,19 @@ def outcome_columns(outcomes: Sequence[SweepOutcome], **more: pa.DataType) -> Co
     """
     figures = dict.fromkeys(("orders", "fills", "breakers"), COUNT) | dict.fromkeys(("fees", "end_equity"), AMOUNT)
     measures = *CURVE_METRICS, PESSIMISTIC, *ACTIVITY_METRICS
-    figures |= {metric.name: COUNT if metric.unit == "count" else AMOUNT for metric in measures} | more
+    measured = {name: None for outcome in outcomes for name in outcome.metrics}  # a user's objective is among them
+    figures |= dict.fromkeys((*(metric.name for metric in measures), *measured), AMOUNT)
+    for name in (metric.name for metric in measures if metric.unit == "count"):
+        if not any(isinstance(outcome.metrics.get(name), float) for outcome in outcomes):  # as a mean over seeds is
+            figures[name] = COUNT
+    figures |= more
     return {
         **{place: _setting_column(place, outcomes) for place in _places(outcomes)},
         **{name: (kind, partial(_of_outcome, name)) for name, kind in figures.items()},
         "proved": (pa.bool_(), lambda x: None if x.failure else x.is_proved),
         "stopped_at": (TEXT, lambda x: x.stopped and x.stopped.at),
         "stopped_why": (TEXT, lambda x: x.stopped and x.stopped.why),
+        "excluded": (TEXT, lambda x: x.excluded or None),
         "failure": (TEXT, lambda x: x.failure or None),
     }
 
@@ -64,8 +70,9 @@ def sweep_charts(outcomes: Sequence[SweepOutcome]) -> Sequence[LineChart | HeatM
     With too many heat maps, each setting gets a line chart instead.
     """
     values = {place: list(dict.fromkeys(o.setting[place] for o in outcomes)) for place in _places(outcomes)}
+    values = {place: tried for place, tried in values.items() if len(tried) > 1}  # a matrix also names its one book
     if len(values) <= 1:
-        return [_lines(outcomes)]
+        return [_lines(outcomes, place) for place in values or _places(outcomes)[-1:]]
 
     # The two settings with the most values are the axes. Each combination of the others gets a heat map.
     *others, up, across = sorted(values, key=lambda place: len(values[place]))
@@ -102,9 +109,8 @@ def _return(outcome: SweepOutcome) -> float:
     return outcome.metrics.get("total_return_pct") or 0.0
 
 
-def _lines(outcomes: Sequence[SweepOutcome]) -> LineChart:
+def _lines(outcomes: Sequence[SweepOutcome], place: str) -> LineChart:
     """Return a chart of return and drawdown over the only parameter that varies."""
-    place = "".join(_places(outcomes))
     x = [outcome.setting[place] for outcome in outcomes]
     lines = [
         Line("return %", "book", "line", x, [one.metrics.get("total_return_pct") for one in outcomes]),

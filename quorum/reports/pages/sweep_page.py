@@ -1,25 +1,22 @@
 """The page of a sweep or an experiment: the significance, the charts, and the ranking."""
 
 from collections.abc import Mapping, Sequence
+from itertools import repeat
 from pathlib import Path
 from typing import NamedTuple
 
 from quorum.display.formats import NOTHING, measured, number, percent
 from quorum.reports.luck.significance import LIMITS, Significance, explained
-from quorum.reports.measures.assumptions import assumed_line
+from quorum.reports.measures.metrics import Metric
 from quorum.reports.measures.sweep_outcomes import (
     HOW_PROVED,
     SweepOutcome,
-    how_ranked,
-    ranked,
-    sweep_caveats,
     with_figures,
 )
 from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import STOPPED, sweep_charts
 from quorum.runs.remarks import Remarks
-from quorum.schemas.book.book import Book
 
 MAX_ROWS = 500
 """Maximum number of rows in the page's ranking. The files beside it have all."""
@@ -64,43 +61,47 @@ class SweepPage(NamedTuple):
         write_page("sweep", path, self.charts, {"page": self, "luck": luck, "limits": LIMITS})
 
 
-def ranking_table(
-    title: str, how_ranked: str, rows: Sequence[tuple[dict[str, Cell], bool]], count: int, file: str
-) -> PageTable:
-    """Return the first rows of a ranking, given with whether each is proved. `file` has all `count` of them."""
-    caption = f"{how_ranked} Click a heading to sort by it. {HOW_PROVED}"
-    if len(rows) < count:
-        caption += f" The first {len(rows)} are listed; {file} has all."
-    proved = {True: Cell("yes", "yes"), False: Cell("no", "no")}
-    return PageTable(title, caption, [cells | {"Proved": proved[is_proved]} for cells, is_proved in rows])
+def sweep_page(
+    rows: Sequence[SweepOutcome],
+    ranking: Sequence[SweepOutcome],
+    *,
+    currency: str,
+    objective: Metric,
+    how_ranked: str,
+    more_cells: Sequence[Mapping[str, Cell]] = (),
+) -> SweepPage:
+    """Return the charts of a sweep's rows and their ranking, without any conclusion. Failed rows are left out.
 
-
-def write_sweep_page(book: Book, outcomes: Sequence[SweepOutcome], significance: Significance, path: Path) -> None:
-    """Write the page of a sweep. Failed settings are counted and left out."""
-    done = ranked(each for each in outcomes if not each.error)
+    `ranking` has the same rows, the best first, and `more_cells` has further columns for each of those.
+    """
+    done = [(row, dict(more)) for row, more in zip(ranking, more_cells or repeat({}), strict=False) if not row.error]
     shown = done[:MAX_ROWS]
-    largest_pct = max((abs(each.metrics.get("total_return_pct") or 0) for each in shown), default=0) or 1
-    rows = [(_cells(each, book.currency, largest_pct), each.is_proved) for each in shown]
-    stopped = sum(not each.traded_to_the_end for each in with_figures(outcomes))
-    reasons = [each.error for each in outcomes if each.error]
-    page = SweepPage(
-        title=f"{len(outcomes)} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
-        facts=["Quorum sweep", f"book {book.name}"],
-        conclusions=[significance.sentence],
-        remarks=Remarks.of(assumed_line(book), sweep_caveats(outcomes, significance.caveats)),
-        charts=sweep_charts(with_figures(outcomes)) if done else [],
+    largest_pct = max((abs(row.metrics.get("total_return_pct") or 0) for row, _ in shown), default=0) or 1
+    cells = [_cells(row, currency, largest_pct, objective) | more for row, more in shown]
+    caption = f"{how_ranked} Click a heading to sort by it. {HOW_PROVED}"
+    if len(shown) < len(done):
+        caption += f" The first {len(shown)} are listed; sweep.csv has all."
+
+    drawn = with_figures(rows)
+    stopped = sum(not row.traded_to_the_end for row in drawn)
+    return SweepPage(
+        title=f"{len(rows):,} settings" + f", {stopped} of which did not trade to the end" * bool(stopped),
+        facts=[],
+        conclusions=[],
+        remarks=Remarks.of("", []),
+        charts=sweep_charts(drawn) if drawn else [],
         chart_caption=f"{STOPPED} The run stopped trading early, or never traded; the table says which."
         * bool(stopped),
-        significance=significance,
-        tables=[ranking_table("Ranking", how_ranked(), rows, len(done), "sweep.csv")] if done else [],
-        failures={why: reasons.count(why) for why in dict.fromkeys(reasons)},
+        significance=None,
+        tables=[PageTable("Ranking", caption, cells)] if done else [],
+        failures={},
     )
-    page.write(path)
 
 
-def _cells(outcome: SweepOutcome, currency: str, largest_pct: float) -> dict[str, Cell]:
+def _cells(outcome: SweepOutcome, currency: str, largest_pct: float, objective: Metric) -> dict[str, Cell]:
     total_pct = outcome.metrics.get("total_return_pct") or 0
     drawdown_pct = outcome.metrics.get("max_drawdown_pct")
+    win_rate_pct = outcome.metrics.get("win_rate_pct")
     sharpe = outcome.metrics.get("sharpe")
     pessimistic_pct = total_pct if outcome.pessimistic_return_pct is None else outcome.pessimistic_return_pct
     setting = {place: Cell(str(value), value) for place, value in outcome.setting.items()}
@@ -111,11 +112,16 @@ def _cells(outcome: SweepOutcome, currency: str, largest_pct: float) -> dict[str
         "Max drawdown": Cell(measured(drawdown_pct, "%"), drawdown_pct),
         "Sharpe": Cell(number(sharpe), sharpe),
         "Fills": Cell(number(outcome.fills, 0), outcome.fills),
+        "Win rate": Cell(measured(win_rate_pct, "%"), win_rate_pct),
         f"Fees, {currency}": Cell(number(outcome.fees, 0), outcome.fees),
     }
+    if objective.name not in ("total_return_pct", "max_drawdown_pct", "sharpe", "fills", "win_rate_pct"):
+        value = outcome.metrics.get(objective.name)
+        figures = {objective.label: Cell(measured(value, objective.unit), value)} | figures
     if outcome.refusal:
         figures = dict.fromkeys(figures, Cell(NOTHING))
-    return setting | figures | {"Traded": _traded(outcome)}
+    proved = "yes" if outcome.is_proved else "no"
+    return setting | figures | {"Traded": _traded(outcome), "Proved": Cell(proved, proved)}
 
 
 def _traded(outcome: SweepOutcome) -> Cell:
@@ -123,4 +129,6 @@ def _traded(outcome: SweepOutcome) -> Cell:
         return Cell(f"{STOPPED} refused", "refused", outcome.failure)
     if outcome.stopped:
         return Cell(f"{STOPPED} until {outcome.stopped.day}", outcome.stopped.at, outcome.stopped.why)
+    if outcome.fills and outcome.excluded:
+        return Cell(f"to the end, but {outcome.excluded}", outcome.excluded)
     return Cell("to the end", "to the end") if outcome.fills else Cell(f"{STOPPED} never")

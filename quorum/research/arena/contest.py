@@ -16,7 +16,8 @@ from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate, asked_o
 from quorum.replay.cassette.gateway import load_asked
 from quorum.replay.process_pool import Pool
 from quorum.reports.league.table import cutoff_of, league_of
-from quorum.reports.measures.sweep_outcomes import SweepOutcome, of_ranking, ranked, refuse_if_none_is_left
+from quorum.reports.measures.sweep_goal import Goal
+from quorum.reports.measures.sweep_outcomes import SweepOutcome, of_ranking, refuse_if_none_is_left
 from quorum.reports.pages.arena import Leaderboard
 from quorum.reports.pages.figures import LineKind
 from quorum.reports.pages.league_sheet import ArenaLeague, league_sheet_of
@@ -24,7 +25,7 @@ from quorum.research.arena.entrants import COIN, HOLD, PANELS, SECOND, Field
 from quorum.research.arena.panel import likenesses, second_round_of
 from quorum.research.arena.standings import Results, league_calls, league_entrants, median_sample, standings_of
 from quorum.research.experiments.experiment import Preview, check_periods
-from quorum.research.experiments.model_answers import Asker, left_to_ask
+from quorum.research.experiments.model_answers import Asker, left_to_ask, span_of
 from quorum.research.experiments.outputs import line_of
 from quorum.research.experiments.plan import drawn
 from quorum.research.experiments.result_store import ResultStore
@@ -62,7 +63,7 @@ class Contest:
         self.field = field
         self._books = {candidate.models: each for candidate, each in books.items()}
         self._rows = {candidate.models: plan.rows(candidate, plan.periods) for candidate in books}
-        self._span = ArchiveSpan(next(iter(plan.books.values())).archive, *plan.periods[0][:2])
+        self._span = span_of(plan.sources(plan.candidates()[0], plan.periods[0]), 0)
         self.memory_tests = _memory_tests(field.book, self._span.archive, cutoffs, questions) if cutoffs else []
         self.untested = [name for name in cutoffs if all(test.model != name for test in self.memory_tests)]
         """Models with too few questions before their cut-off."""
@@ -216,7 +217,7 @@ class Contest:
         rows = [row for name in entrants for row in self._rows[name]]
         cassette = asker.cassette if asked_outside(self.field.book) else None
         sources = replace(runner.job(rows[0]).sources, cassette=cassette)
-        return swept_record(sources, [(runner.books[row], runner.outcomes[row].swept_row) for row in rows])
+        return swept_record([(runner.books[row], sources, runner.outcomes[row].swept_row) for row in rows])
 
     def _excluded(self, results: Results) -> Iterator[tuple[str, str]]:
         """Yield the entrants whose result is not their voters', and why. Silence would win in a falling market."""
@@ -251,7 +252,10 @@ class Contest:
             yield f"All samples voted alike for {', '.join(alike)}, as they do with a seed or a temperature of 0."
         yield from self._on_cutoffs(results)
         firsts = {name: samples[0] for name, samples in results.items()}
-        for text in map(str, of_ranking(ranked(firsts.values()))):
+        by_return = sorted(
+            firsts.values(), key=lambda run: (not run.traded_to_the_end, -(Goal().merit(run.metrics) or 0))
+        )
+        for text in map(str, of_ranking(by_return)):
             whose = [name for name, each in firsts.items() if text in map(str, each.caveats)]
             yield f"{', '.join(whose)}: {text}" if 0 < len(whose) < len(firsts) else text
 

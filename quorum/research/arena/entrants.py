@@ -6,9 +6,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from quorum.books.files import archive_of, build_book, period_of, read_settings
+from msgspec.structs import replace
+
+from quorum.books.files import build_book, read_settings
 from quorum.books.model_option import PATIENT_S, model_named, with_uses
 from quorum.books.overrides import assignments
+from quorum.replay.settings import Period, Sources
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.runs.time_span import parse_span
@@ -124,13 +127,18 @@ def field_of(path: Path, entries: ArenaOptions) -> Field:
     book = build_book(data, path)
     if book.strategy.mode == "advisory" and not book.votes_on_weights:
         caveats.append("In mode advisory a vote can only veto the rule, so returns say little about the voters.")
-    archive = archive_of(book, path.absolute(), entries.archive)
-    file = BookFile(data, partial(build_book, path=path), archive.resolve() if isinstance(archive, Path) else archive)
+    file = BookFile(data, partial(build_book, path=path), partial(_sources, path, entries.archive))
     matrix = Matrix(books=(path.name,), models=dict(_panels(book, entries.prompts)), samples=entries.samples)
-    period = Window(*period_of(book, parse_span(start, end)))
+    sources = file.sources(book, parse_span(start, end))
+    period = Window(sources.start_ns, sources.end_ns)
     return Field(
         ExperimentPlan(path.stem, matrix, {path.name: file}, [{}], (period,), book.periods_per_year), book, caveats
     )
+
+
+def _sources(path: Path, archive: str | None, book: Book, period: Period) -> Sources:
+    """Return an entrant's inputs. All answers come from the arena's cassette, and workers may run in another folder."""
+    return replace(Sources.of(book, path, archive, period, None), verdicts=None).resolved()
 
 
 def _under(name: str, data: dict[str, Any], book: Book) -> dict[str, Any]:

@@ -1,5 +1,5 @@
 """Runs many backtests and chooses among them.
 
-A sweep varies the settings of one book; start at `sweep_runner.py`. A matrix also varies books and periods, and tests
-its choice on other days; start at `experiment.py`.
+A sweep varies the settings of a book; a matrix also varies books and periods. `plan.py` describes either, and
+`sweep_runner.py` runs it. `experiment.py` ranks the combinations, and tests the choice on other days.
 """

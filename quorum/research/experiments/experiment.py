@@ -7,34 +7,35 @@
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import product
-from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.archive.reader.archive import NoMarketDataError, open_archive
+from quorum.archive.reader.archive import NoMarketDataError
 from quorum.display.formats import moment
 from quorum.market.frame import Floats
-from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate, estimate
+from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
 from quorum.reports.measures.sweep_outcomes import SweepOutcome, refuse_if_none_is_left
 from quorum.reports.measures.swings import GROWTH, swing_rows
 from quorum.research.experiments.folds import Folds, Holdout
-from quorum.research.experiments.model_answers import questions
+from quorum.research.experiments.model_answers import asks, questions, span_of
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, Window, drawn
 from quorum.research.experiments.runner import PROVED_BEST, Runner
 from quorum.research.experiments.scoring import CombinedScore, ranked, score, winner
 from quorum.research.experiments.shared_data import archive_settings
-from quorum.research.experiments.sweep_questions import asks
 from quorum.research.experiments.worker import failure
-from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 
 MAX_ROWS = 200_000
 """All outcomes are in memory, about 40 kB for a year."""
+
+
+OnScreened = Callable[[list[SweepOutcome]], None]
+"""Receives the rows of a sweep, the best first, once all are screened and before some are proved."""
 
 
 class Findings(NamedTuple):
@@ -45,6 +46,11 @@ class Findings(NamedTuple):
     """The ranking of each split."""
     tested: dict[Holdout, list[SweepOutcome]]
     """One outcome for each seed and sample."""
+    folds: Folds = Folds([], [])
+    candidates: Sequence[Configuration] = ()
+    """Those of the ranking, in the order in which they are listed or were tried."""
+    is_interrupted: bool = False
+    """If so, some candidates are missing, or the best are not proved, or nothing is tested."""
 
 
 def count_rows(plan: ExperimentPlan, folds: Folds) -> int:
@@ -58,13 +64,11 @@ def count_rows(plan: ExperimentPlan, folds: Folds) -> int:
     return rows
 
 
-def run_experiment(runner: Runner, folds: Folds) -> Findings:
-    """Run all of an experiment's backtests, and count each configuration in the log of trials for the test of luck."""
+def run_experiment(runner: Runner, folds: Folds, on_screened: OnScreened | None = None) -> Findings:
+    """Run all of an experiment's backtests. Raises RefusedRunError if refusals leave no row with figures."""
     plan = runner.plan
-    ranking, *training = _rank_and_prove(runner, [plan.periods, *folds.training])
-    whole = [outcome for one in ranking for outcome in runner.as_written(one.candidate)]
-    refuse_if_none_is_left(whole)
-    record_trials(outcome.trial for outcome in whole)
+    candidates, (ranking, *training) = _rank_and_prove(runner, [plan.periods, *folds.training], on_screened)
+    refuse_if_none_is_left([row_of(runner, one) for one in ranking])
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
@@ -75,22 +79,65 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
         outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
         market = markets[training[holdout.split][0].candidate.book]
         tested[holdout] = [_against(market, one, holdout.window) for one in outcomes]
-    return Findings(ranking, training, tested)
+    return Findings(ranking, training, tested, folds, candidates)
 
 
-def _rank_and_prove(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[CombinedScore]]:
-    """Rank the candidates on each set of windows. The first ranking's best few are proved, and the others' best one."""
+def findings_so_far(runner: Runner) -> Findings:
+    """Rank the configurations of an interrupted experiment that have all their backtests over the whole period."""
+    plan = runner.plan
+    begun = dict.fromkeys((*plan.candidates(), *(row.candidate for row in runner.outcomes)))
+    done = [
+        candidate for candidate in begun if all(row in runner.outcomes for row in plan.rows(candidate, plan.periods))
+    ]
+    ranking = ranked((_score(runner, candidate, plan.periods) for candidate in done), plan.goal)
+    return Findings(ranking, [], {}, candidates=done, is_interrupted=True)
+
+
+def row_of(runner: Runner, scored: CombinedScore) -> SweepOutcome:
+    """Return a configuration's row in the table of results, which sums up its backtests over the whole period."""
+    plan = runner.plan
+    runs = [runner.outcomes[row] for row in plan.rows(scored.candidate, plan.periods)]
+    first = next((run for run in runs if run.failure), runs[0])
+    row = replace(first, setting=scored.candidate.setting, metrics=scored.metrics, excluded=scored.excluded)
+    if len(runs) == 1 or row.failure:
+        return row
+
+    cash = float(plan.book(scored.candidate).cash)
+    return replace(
+        row,
+        orders=round(scored.metrics["orders"] or 0),
+        fills=round(scored.metrics["fills"] or 0),
+        breakers=sum(run.breakers for run in runner.as_written(scored.candidate)),
+        fees=scored.metrics["fees_paid"] or 0.0,
+        end_equity=cash * (1 + (scored.metrics["total_return_pct"] or 0.0) / 100),
+        pessimistic_return_pct=None,
+        stopped=next((run.stopped for run in runs if run.stopped), None),
+        is_proved=scored.is_proved,
+    )
+
+
+def _rank_and_prove(
+    runner: Runner, selections: Sequence[Sequence[Window]], on_screened: OnScreened | None
+) -> tuple[list[Configuration], list[list[CombinedScore]]]:
+    """Return the candidates of the first set of windows, and the ranking on each set.
+
+    The first ranking's best few are proved, and the others' best one.
+    """
     plan = runner.plan
     tried = _try_candidates(runner, selections)
     while True:
         rankings = [
-            ranked((_score(runner, each, windows) for each in dict.fromkeys(candidates)), plan.matrix.rank_by)
+            ranked((_score(runner, each, windows) for each in dict.fromkeys(candidates)), plan.goal)
             for windows, candidates in zip(selections, tried, strict=True)
         ]
+        if on_screened and not all(one.is_proved for one in rankings[0]):
+            on_screened([row_of(runner, one) for one in rankings[0]])
+        on_screened = None
+
         best = [(one, selections[0]) for one in rankings[0][:PROVED_BEST]]
         best += [(ranking[0], windows) for ranking, windows in zip(rankings, selections, strict=True)]
         if not runner.prove(row for one, windows in best for row in plan.rows(one.candidate, windows)):
-            return rankings
+            return [*dict.fromkeys(tried[0])], rankings
         if runner.has_disagreed:  # a search was misled too
             tried = _try_candidates(runner, selections)
 
@@ -138,11 +185,14 @@ def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> l
     studies = [(n, OptunaSearch(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
     tried: list[list[Configuration]] = [[] for _ in selections]
     while batches := [(n, study, batch) for n, study in studies if (batch := study.ask())]:
-        rows = [row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])]
-        runner.run(rows, may_screen=True)
+        allowed = {one for *_, batch in batches for one in batch if not plan.goal.rules_out(one.setting)}
+        proposed = [(one, selections[n]) for n, _, batch in batches for one in batch if one in allowed]
+        runner.run([row for one, windows in proposed for row in plan.rows(one, windows)], may_screen=True)
         for n, study, batch in batches:
-            study.tell(_score(runner, candidate, selections[n]).merit for candidate in batch)
-            tried[n] += batch
+            study.tell(_score(runner, one, selections[n]).merit if one in allowed else None for one in batch)
+            tried[n] += filter(allowed.__contains__, batch)
+    if not all(tried):
+        raise BookError("no trial has met the constraint; loosen it, or search with more trials", code="all_ruled_out")
     return tried
 
 
@@ -155,7 +205,7 @@ def _score(runner: Runner, candidate: Configuration, windows: Sequence[Window]) 
     if refused := [outcome for outcome in whole if outcome.refusal]:
         repeats = [refused]
     is_proved = all(outcome.is_proved for repeat in repeats for outcome in repeat)
-    return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)._replace(is_proved=is_proved)
+    return score(candidate, repeats, plan)._replace(is_proved=is_proved)
 
 
 def _unchosen(holdout: Holdout, ranking: Sequence[CombinedScore]) -> SweepOutcome:
@@ -189,7 +239,7 @@ def preview_of(plan: ExperimentPlan) -> Preview:
             preview.books[candidate] = plan.book(candidate)
         except BookError as error:
             preview.invalid[str(error)] += 1
-    if not preview.books:
+    if preview.invalid and not preview.books:
         raise BookError(next(iter(preview.invalid)))
     return preview
 
@@ -204,43 +254,44 @@ def _likely_candidates(plan: ExperimentPlan) -> Iterator[Configuration]:
     for base in plan.candidates():
         study = OptunaSearch(plan.matrix.search, base)
         while batch := study.ask():
-            yield from batch
+            yield from (candidate for candidate in batch if not plan.goal.rules_out(candidate.setting))
 
 
 def check_periods(plan: ExperimentPlan, preview: Preview) -> None:
     """Raise ArchiveError if one of an experiment's books has no market data in one of its periods."""
-    readers = {(candidate.book, archive_settings(book)): book for candidate, book in preview.books.items()}
-    for ((name, _), book), period in product(readers.items(), plan.periods):
-        archive = plan.books[name].archive
+    readers = {
+        (archive_settings(book), plan.sources(candidate, period)): (candidate.book, book)
+        for (candidate, book), period in product(preview.books.items(), plan.periods)
+    }
+    for (_, sources), (name, book) in readers.items():
         with suppress(NoMarketDataError):
-            if any(map(len, open_archive(archive, book, period.start, period.end).frames())):
+            if any(map(len, sources.opened(book).frames())):
                 continue
-        start = moment(period.start) if period.start else "start"
-        end = moment(period.end) if period.end else "end"
-        raise NoMarketDataError(
-            f"{archive}: has no market data for {name} from {start} to {end}; change `periods`, or import the data"
-        )
+        start = moment(sources.start_ns) if sources.start_ns else "start"
+        end = moment(sources.end_ns) if sources.end_ns else "end"
+        lack = f"has no market data for {name or book.name} from {start} to {end}"
+        raise NoMarketDataError(f"{sources.archive}: {lack}; change the period, or import the data")
 
 
-def estimate_costs(plan: ExperimentPlan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
-    """Estimate what an experiment's unrecorded model calls will cost, if every configuration is tested.
-
-    No model is asked.
-    """
+def asking_backtests(plan: ExperimentPlan, preview: Preview, folds: Folds) -> list[tuple[Book, ArchiveSpan]]:
+    """Return a backtest for each set of questions that an experiment may ask, if every configuration is tested."""
     windows = [*plan.periods, *(window for split in folds.training for window in split)]
     windows += [holdout.window for path in folds.paths for holdout in path]
     distinct = {}
-    for candidate, listed in preview.asking.items():
+    for candidate, listed in preview.asking.items() if plan.cassette else ():
         for row in plan.rows(candidate, windows):
             book = drawn(listed, row.seed, row.sample)
-            span = ArchiveSpan(plan.books[candidate.book].archive, *row.window[:3])
+            span = span_of(plan.sources(candidate, row.window), row.window.warm_from)
             distinct[questions(book, span)] = book, span
-    return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]
+    return list(distinct.values())
 
 
-def price_sentence(plan: ExperimentPlan, preview: Preview, folds: Folds, cassette: Path) -> str:
+def price_sentence(plan: ExperimentPlan, preview: Preview, folds: Folds) -> str:
     """Return a sentence on the likely and the worst-case cost of an experiment's model calls that are not cached."""
-    found = estimate_costs(plan, preview, folds, cassette)
+    if plan.cassette is None:
+        return "no model is asked without --cassette" if preview.asking else "no candidate asks a paid model"
+    backtests = asking_backtests(plan, preview, folds)
+    found = [cost for book, span in backtests for cost in estimate(book, span, plan.cassette, lambda _: None)]
     if not found:
         return "no candidate asks a paid model"
     likely = sum(each.likely_usd for each in found)

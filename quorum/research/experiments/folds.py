@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.archive.reader.archive import NoMarketDataError, open_archive
+from quorum.archive.reader.archive import NoMarketDataError
 from quorum.market.frame import Ints
 from quorum.research.experiments.matrix_schema import WalkForward
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
@@ -50,7 +50,8 @@ def folds_of(plan: ExperimentPlan) -> Folds:
     priced = [_last_prices(file, period) for file in plan.books.values()]
     shared = sorted(set.intersection(*(set(each.by_day) for each in priced)))
     days = np.array(shared, np.int64)
-    starts = [period.start or min(each.first for each in priced)]
+    starts = [max(each.start for each in priced) or min(each.first for each in priced)]
+    last_end = min((each.end for each in priced if each.end), default=0)
     starts += [min(each.by_day[at] for each in priced) for at in shared]
     count = len(days)
     purge = how.purge_days
@@ -65,7 +66,7 @@ def folds_of(plan: ExperimentPlan) -> Folds:
         first = shared[rows[0] - 1] + 1 if rows[0] else shared[0]
         last = shared[rows[-1]]
         end = _start_of(last + 1)
-        return Window(max(starts[rows[0]], warm_from), min(end, period.end or end), warm_from, (first, last))
+        return Window(max(starts[rows[0]], warm_from), min(end, last_end or end), warm_from, (first, last))
 
     def training(split: Split) -> tuple[Window, ...]:
         runs = np.split(split.train, np.flatnonzero(np.diff(split.train) > 1) + 1)
@@ -98,17 +99,22 @@ class _LastPrices(NamedTuple):
 
     first: int
     by_day: dict[int, int]
+    start: int
+    end: int
+    """The period itself, which may be the book's. Either is 0 if it is that of the data."""
 
 
 def _last_prices(file: BookFile, period: Window) -> _LastPrices:
     first = 0
     by_day = dict[int, int]()
-    for frame in open_archive(file.archive, file.build(file.data), period.start, period.end).frames():
+    book = file.build(file.data)
+    sources = file.sources(book, (period.start, period.end))
+    for frame in sources.opened(book).frames():
         first = first or int(frame.observed_at[0])
         times = frame.observed_at[frame.observed_at > first][::-1]
         days, places = np.unique((times - 1) // NS_PER_DAY, return_index=True)
         by_day.update(zip(days.tolist(), times[places].tolist(), strict=True))
-    return _LastPrices(first, by_day)
+    return _LastPrices(first, by_day, sources.start_ns or 0, sources.end_ns or 0)
 
 
 def _start_of(day: int) -> int:

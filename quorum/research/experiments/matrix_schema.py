@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from quorum.reports.measures.sweep_outcomes import USUAL_RANK_BY, RankBy
+from quorum.reports.measures.sweep_goal import USUAL_RANK_BY
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.book.settings import Amount, Section
 
@@ -15,7 +15,7 @@ Values = Annotated[list[Scalar], Meta(min_length=1)]
 
 
 class Period(Section, frozen=True, kw_only=True):
-    """Dates or times in UTC; the end is exclusive. The default is the archive's own start or end."""
+    """Dates or times in UTC; the end is exclusive. The default is the book's `replay.from` or `replay.to`."""
 
     start: str | None = msgspec.field(default=None, name="from")
     end: str | None = msgspec.field(default=None, name="to")
@@ -83,7 +83,9 @@ class Matrix(Section, frozen=True, kw_only=True):
     samples: Count = 1
     search: Search | None = None
     validation: WalkForward | CrossValidation | None = None
-    rank_by: RankBy = USUAL_RANK_BY
+    rank_by: str = USUAL_RANK_BY
+    constraint: str | tuple[str, ...] = ()
+    """Comparisons of varied settings, measures and numbers, such as `max_drawdown_pct < 10`."""
     cassette: str = ""
     """The default is `cassette` in the experiment's folder."""
     budget_usd: Amount | None = None
@@ -98,8 +100,6 @@ class Matrix(Section, frozen=True, kw_only=True):
         for names in (paths, self.books):
             if twice := [name for name in names if names.count(name) > 1]:
                 raise ValueError(f"{twice[0]} is varied twice; remove one")
-        if "archive" in paths:
-            raise ValueError("archive cannot be varied; list one book for each archive")
         if self.validation and len(self.periods) > 1:
             raise ValueError("validation splits one period; list only one")
         if self.budget_usd is not None and (not self.budget_usd.is_finite() or self.budget_usd < 0):

@@ -1,35 +1,84 @@
 """Asks models for an experiment. Only the process that leads it asks, so one cap holds for any number of workers.
 
-All calls belong to one recording, which never ends. The cassette lists each call before it is made, so a resumed
-experiment knows what a killed one spent.
+All calls belong to one recording. The cassette lists each call before it is made, so a resumed experiment knows what a
+killed one spent.
 """
 
 import os
 import threading
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
+import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.archive.reader.files import Place
 from quorum.books.consent import agreed_to
 from quorum.connectors.budget import CappedBudget
-from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
-from quorum.replay.cassette.find_questions import MOSTLY, ArchiveSpan, record_span, unanswered, unusable
+from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording, recorded_run
+from quorum.replay.cassette.find_questions import (
+    MOSTLY,
+    ArchiveSpan,
+    asked_outside,
+    check_answered,
+    record_span,
+    unanswered,
+    unusable,
+)
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.progress import asking_progress
+from quorum.replay.settings import Sources
+from quorum.research.experiments.plan import ExperimentPlan
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.shared_data import archive_settings
-from quorum.research.experiments.sweep_questions import question_settings
-from quorum.runs.cassette import read_entries
+from quorum.runs.cassette import RunMark, read_entries
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
+
+
+def asks(book: Book) -> bool:
+    """Return whether a book has models that must be asked before its replay."""
+    return book.on_unrecorded == "ask" and bool(asked_outside(book))
+
+
+def question_settings(book: Book) -> bytes:
+    """Return the settings that determine which questions are asked. Limits and stops usually do not."""
+    if book.questions_depend_on_trades or book.questions_follow_rule:
+        return encode(book)
+    costs = [getattr(book.venue, name) for name in (*Fees.__struct_fields__, "fees")], book.instruments
+    shown = {"horizon": book.strategy.bias_ttl_min, "costs": costs, "rule": book.strategy.rule}
+    weighted = book.votes_on_weights and book.instruments
+    terms = (
+        instruction_of(book),
+        book.documents,
+        weighted,
+        book.execution.at == "same_close",
+        [(each.name, each.traded, each.member) for each in book.instruments],
+        {name: value for name, value in shown.items() if book.shows(name)},
+    )
+    return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus, terms))
+
+
+def span_of(sources: Sources, warm_from_ns: int) -> ArchiveSpan:
+    """Return the part of an archive about which a backtest asks."""
+    return ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns, warm_from_ns)
+
+
+def recording_of(plan: ExperimentPlan) -> str:
+    """Return the id of a sweep's recording. It is the same in any folder, so that no new attempt gets a new budget."""
+    file = next(iter(plan.books.values()))
+    book = file.build(file.data)
+    sources = file.sources(book, (plan.periods[0].start, plan.periods[-1].end))
+    return recorded_run(book, sources.archive, sources.start_ns, sources.end_ns)
 
 
 def questions(book: Book, span: ArchiveSpan) -> tuple[object, ...]:
@@ -65,17 +114,26 @@ class Asker:
         store: ResultStore,
         cassette: Path,
         budget_usd: Decimal | None,
-        verdicts: Place | None = None,
         *,
         is_agreed: bool = False,
+        recording: str = "",
+        raises: bool = False,
     ) -> None:
-        """Raise BookError if the experiment began with another cassette, because that one knows what was spent.
+        """Raise BookError if the folder's spending is in another cassette. `is_agreed` makes `budget_usd` a consent.
 
-        What `verdicts` has recorded is not asked again. `is_agreed` says whether `budget_usd` is the user's consent.
+        The spending counts for as long as the folder exists, or with the id of a `recording` until `finish`. With
+        `raises`, a missing answer is an error.
         """
-        self.verdicts = verdicts
-        self._recorded = RecordedVerdicts.load(verdicts) if verdicts else RecordedVerdicts()
         self.cassette = cassette.resolve()
+        self._ends = bool(recording)
+        self._run = recording or self._recording_in(store)
+        self._raises = raises
+        self._capped = partial(capped, budget_usd=budget_usd, is_agreed=is_agreed)
+        self._recorded = cache(lambda verdicts: RecordedVerdicts.load(verdicts) if verdicts else RecordedVerdicts())
+        self._asked: dict[tuple[object, ...], str] = {}
+        self._last_book: Book | None = None
+
+    def _recording_in(self, store: ResultStore) -> str:
         folder = store.folder.resolve()
         place = os.path.relpath(self.cassette, folder)
         if (first := store.first("cassette", place)) != place:
@@ -83,26 +141,32 @@ class Asker:
                 f"{store.folder}: its spending is recorded in {(folder / first).resolve()}; keep that cassette, or"
                 " start a new experiment with --out"
             )
-        self._run = store.first("recording", uuid4().hex)
-        self._capped = partial(capped, budget_usd=budget_usd, is_agreed=is_agreed)
-        self._asked: dict[tuple[object, ...], str] = {}
+        return store.first("recording", uuid4().hex)
 
-    def ask(self, book: Book, span: ArchiveSpan) -> str:
-        """Ask the models the questions of one backtest, and save their answers in the cassette.
+    def ask(self, book: Book, span: ArchiveSpan, verdicts: Place | None = None) -> str:
+        """Ask the questions of one backtest that `verdicts` does not answer, and save the answers in the cassette.
 
         Return why answers are missing or unusable, or "" if none is. Raises KeyboardInterrupt if interrupted.
         """
-        key = questions(book, span)
+        key = verdicts, *questions(book, span)
         if key not in self._asked:
             try:
-                self._asked[key] = self._record(book, span)
-            except InterruptedRecordingError:
-                raise KeyboardInterrupt from None
+                self._asked[key] = self._record(book, span, self._recorded(verdicts))
+            except InterruptedRecordingError as error:
+                raise KeyboardInterrupt(str(error)) from None
             except StoppedError as error:  # this book failed; others with the same questions may not
                 return str(error)
             except QuorumError as error:
+                if self._raises:
+                    raise
                 self._asked[key] = str(error)
         return self._asked[key]
+
+    def finish(self) -> None:
+        """End a recording in which every question has its answer, so that the next sweep has its whole budget."""
+        if self._ends and self._last_book and not any(self._asked.values()):
+            with Recording(self._last_book, self.cassette, self._run) as recording:
+                recording.finish(threading.Event())
 
     def ask_these(self, book: Book, requests: Sequence[VerdictRequested]) -> str:
         """Send the given requests, such as those of a memorization test, and save the answers in the cassette.
@@ -129,13 +193,18 @@ class Asker:
         for _, run, what in read_entries(self.cassette):
             if run == self._run and isinstance(what, ModelCallStarted | ModelCallEnded):
                 budget.apply(what, in_run=True)
+            elif isinstance(what, RunMark) and what.ended and what.run == self._run:
+                budget = CappedBudget(BudgetSettings())
         return budget.spent()
 
-    def _record(self, book: Book, span: ArchiveSpan) -> str:
+    def _record(self, book: Book, span: ArchiveSpan, recorded: RecordedVerdicts) -> str:
         book = self._capped(book)
         stopping = threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(
-                book, span, self.cassette, self._recorded, lambda _: None, show, stopping, run=self._run, ends=False
+                book, span, self.cassette, recorded, lambda _: None, show, stopping, run=self._run, ends=False
             )
+        self._last_book = book
+        if self._raises:
+            check_answered(book, asked)
         return "; ".join(unanswered(asked) + unusable(asked, MOSTLY))

@@ -1,10 +1,9 @@
-"""Writes an experiment's tables, summary and page. None of them depends on where or in which order the rows ran."""
+"""Writes a sweep's tables, summary and page. None of them depends on where or in which order the rows ran."""
 
-from collections.abc import Callable, Sequence
-from contextlib import closing
-from decimal import Decimal
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from shutil import copyfile
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -12,48 +11,88 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from quorum.replay.process_pool import Pool
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import write_choice
 from quorum.reports.pages.figures import Line, LineKind
 from quorum.reports.pages.sweep import outcome_columns
-from quorum.reports.pages.tables import COUNT, TIME, arrow_table
-from quorum.research.experiments.experiment import Findings, count_rows, run_experiment
+from quorum.reports.pages.tables import COUNT, TIME, arrow_table, write_csv
+from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds
-from quorum.research.experiments.model_answers import Asker
 from quorum.research.experiments.page import page_of
-from quorum.research.experiments.plan import SEEDED, ExperimentPlan, PlannedRun
-from quorum.research.experiments.result_store import ResultStore
-from quorum.research.experiments.runner import Runner, progress
+from quorum.research.experiments.plan import SEEDED, PlannedRun
+from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import winner
-from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, caveats_of, choice_of, summarize
-from quorum.runs.atomic_folder import NewFolder
-from quorum.runs.caveat import Caveat
-from quorum.runs.study import STUDY_FILES, Study, StudyRow, check_study_folder, ending_of, publish_study
+from quorum.research.experiments.summary import SUMMARY, Experiment
+from quorum.research.experiments.swept_record import swept_record
+from quorum.runs.study import Study, StudyRow, ending_of
+from quorum.runs.swept_books import SweptBooks
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.errors import BookError
+from quorum.strategies.host.loading import is_function
 
 RESULTS = "results.parquet"
 RETURNS = "row_returns.parquet"
-PAGE = "experiment.html"
+TABLE = "sweep.csv"
+PAGE = "sweep.html"
+EXPERIMENT_PAGE = "experiment.html"
+"""The same page, under the name that it has for a matrix."""
 MAX_PATHS_DRAWN = 30
 
 
-def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: ExperimentSummary) -> None:
-    """Write an experiment's result tables, HTML page and summary into an empty folder."""
-    rows = sorted(runner.outcomes, key=repr)
-    pq.write_table(_results(runner, folds, found, rows), folder / RESULTS, compression="zstd")
-    pq.write_table(_returns([runner.outcomes[row] for row in rows]), folder / RETURNS, compression="zstd")
-    write_choice(choice_of(runner, found.ranking), folder)
-    page_of(summary, _lines(runner, folds, found)).write(folder / PAGE)
-    ranking = [
-        StudyRow(dict(each.setting), dict(each.metrics), each.excluded, is_proved=each.is_proved)
-        for each in summary.ranking
-    ]
-    significance = f"{summary.conclusion} {summary.out_of_sample}".strip()
-    ending = ending_of([bool(each.error) for each in runner.outcomes.values()])
-    Study("experiment", significance, summary.caveats, ranking, ending=ending, assumed=summary.assumed).write(folder)
-    (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
+def write_outputs(folder: Path, runner: Runner, experiment: Experiment) -> None:
+    """Write a sweep's tables, page, summary and books into an empty folder."""
+    plan = runner.plan
+    found = experiment.findings
+    backtests = sorted(runner.outcomes, key=repr)
+    write_csv(folder / TABLE, outcome_columns(experiment.rows), experiment.rows)
+    pq.write_table(_results(runner, found.folds, found, backtests), folder / RESULTS, compression="zstd")
+    write_choice(experiment.choice, folder)
+    page_of(plan, experiment, _lines(runner, found.folds, found)).write(folder / PAGE)
+    (folder / SUMMARY).write_bytes(msgspec.json.format(msgspec.json.encode(experiment.summary)) + b"\n")
+    if plan.kind == "experiment":
+        pq.write_table(_returns([runner.outcomes[row] for row in backtests]), folder / RETURNS, compression="zstd")
+        copyfile(folder / PAGE, folder / EXPERIMENT_PAGE)
+
+    is_one_run = len(plan.periods) == 1
+    if is_one_run:
+        _swept_books(runner, found).write(folder)
+    has_function = any(is_function(code) for book in runner.books.values() for code in book.code)
+    _study(runner, experiment, is_replayable=is_one_run and not has_function).write(folder)
+
+
+def _study(runner: Runner, experiment: Experiment, *, is_replayable: bool) -> Study:
+    plan = runner.plan
+    summary = experiment.summary
+    is_interrupted = experiment.findings.is_interrupted
+    return Study(
+        plan.kind,
+        f"{summary.conclusion} {summary.out_of_sample}".strip(),
+        summary.caveats,
+        [*map(_study_row, experiment.ranking)],
+        is_replayable=is_replayable,
+        ending="unfinished" if is_interrupted else ending_of([bool(run.error) for run in runner.outcomes.values()]),
+        assumed=summary.assumed,
+        planned=plan.count_candidates() if is_interrupted else 0,
+        resumption=plan.resumption if is_interrupted else None,
+        rank_by=plan.goal.metric.name,
+    )
+
+
+def _study_row(row: SweepOutcome) -> StudyRow:
+    metrics = row.metrics and row.metrics | {"pessimistic_return_pct": row.pessimistic_return_pct}
+    return StudyRow({**row.setting}, metrics, row.error or row.excluded, is_proved=row.is_proved)
+
+
+def _swept_books(runner: Runner, found: Findings) -> SweptBooks:
+    """Return what replays each row as its book is written, without the random variations of seeds and samples."""
+    plan = runner.plan
+    runs = [plan.rows(one.candidate, plan.periods)[0] for one in found.ranking]
+    valid = next(run for run in (*runs, *runner.books) if run in runner.books)
+    results = []
+    for run in runs:
+        shown = run if run in runner.books else valid  # an invalid combination has no book, and is not replayed
+        sources = plan.sources(shown.candidate, shown.window)
+        results.append((runner.books[shown], sources, runner.outcomes[run].swept_row))
+    return swept_record(results)
 
 
 def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
@@ -71,7 +110,7 @@ def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
 
 def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[PlannedRun]) -> pa.Table:
     outcomes = [replace(runner.outcomes[row], setting=row.candidate.setting) for row in rows]
-    table = arrow_table(outcome_columns(outcomes, trades=COUNT, warmed=pa.bool_()), outcomes)
+    table = arrow_table(outcome_columns(outcomes, warmed=pa.bool_()), outcomes)
     columns: dict[str, Any] = {"row": range(len(rows))} | {name: table[name] for name in outcomes[0].setting}
     for name in ("start", "end"):
         times = [getattr(row.window, name) for row in rows]  # a datetime cannot hold the 1 ns after midnight
@@ -116,39 +155,3 @@ def line_of(name: str, colour: str, kind: LineKind, outcomes: Sequence[SweepOutc
     by_day = dict(zip((*days[:1], *(at + 1 for at in days)), returns_pct, strict=False))
     drawn = sorted(by_day)
     return Line(name, colour, kind, [at * NS_PER_DAY // NS_PER_S for at in drawn], [by_day[at] for at in drawn])
-
-
-def run_into(
-    folder: Path, plan: ExperimentPlan, folds: Folds, pool: Pool, cassette: Path
-) -> tuple[ExperimentSummary, int]:
-    """Run or resume an experiment in a folder, and write its results there.
-
-    Return its summary, and the number of backtests that were run now and not loaded from an earlier attempt.
-    """
-    check_study_folder(folder, "experiment")
-    with closing(ResultStore(folder)) as store, progress(count_rows(plan, folds)) as advance:
-        asker = Asker(store, cassette, plan.matrix.budget_usd, is_agreed=plan.is_budget_agreed)
-        runner = Runner(plan, store, pool, asker, advance)
-        return conduct(folder, runner, folds, asker.spent).summary, runner.replayed
-
-
-class Experiment(NamedTuple):
-    """A finished experiment."""
-
-    folds: Folds
-    findings: Findings
-    summary: ExperimentSummary
-    caveats: list[Caveat]
-
-
-def conduct(folder: Path, runner: Runner, folds: Folds, spent_usd: Callable[[], Decimal]) -> Experiment:
-    """Run an experiment's backtests, and write its results to a folder."""
-    found = run_experiment(runner, folds)
-    if not runner.books:  # probably a misspelled setting
-        raise BookError(next(iter(runner.outcomes.values())).failure)
-    summary = summarize(runner, folds, found, spent_usd())
-    with NewFolder(folder, STUDY_FILES["experiment"]) as new:
-        write_outputs(new.path, runner, folds, found, summary)
-        publish_study(new)
-    runner.finish()
-    return Experiment(folds, found, summary, [*caveats_of(runner, folds, found)])

@@ -1,14 +1,14 @@
-"""Fills the page that an experiment shares with a sweep."""
+"""Adds to the page of a sweep what only some have: tests out of sample, and repeats with other seeds and samples."""
 
 from collections.abc import Sequence
 
 from quorum.display.formats import measured, number
 from quorum.reports.measures.metrics import METRICS, Metric
-from quorum.reports.measures.sweep_outcomes import how_ranked
 from quorum.reports.pages.figures import Line, ReturnsChart
-from quorum.reports.pages.sweep_page import MAX_ROWS, Cell, PageTable, SweepPage, ranking_table
+from quorum.reports.pages.sweep_page import Cell, PageTable, SweepPage, sweep_page
+from quorum.research.experiments.plan import ExperimentPlan
 from quorum.research.experiments.scoring import DRAWDOWN, Metrics
-from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, RankingLine, SplitResult
+from quorum.research.experiments.summary import Experiment, SplitResult
 from quorum.runs.remarks import Remarks
 
 _CHAINS = (
@@ -21,38 +21,47 @@ _FIRST_DRAW = (
 )
 
 
-def shown_metrics(summary: ExperimentSummary) -> list[Metric]:
-    """Return the metrics that an experiment's ranking shows: the one ranked by, then return, drawdown and Sharpe."""
-    return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
-
-
-def page_of(summary: ExperimentSummary, lines: list[Line]) -> SweepPage:
-    """Return the page of an experiment, whose chart has these lines."""
-    metrics = shown_metrics(summary)
-    is_repeated = summary.matrix.seeds * summary.matrix.samples > 1
-
-    tables = []
-    if summary.splits:
-        chains = [{"Chain": Cell(str(n))} | _figures(path, metrics) for n, path in enumerate(summary.paths)]
-        splits = [_split(n, split, metrics[0]) for n, split in enumerate(summary.splits)]
-        tables.append(PageTable("Out of sample", _CHAINS + _SHARED_DAYS * (len(chains) > 1), chains))
-        tables.append(PageTable("Splits", "", splits))
-    ranks = enumerate(summary.ranking[:MAX_ROWS], start=1)
-    rows = [(_entry(rank, entry, metrics, is_repeated=is_repeated), entry.is_proved) for rank, entry in ranks]
-    rule = how_ranked(summary.matrix.rank_by)
-    tables.append(ranking_table(f"In hindsight, by {metrics[0].label}", rule, rows, len(summary.ranking), SUMMARY))
-
-    return SweepPage(
-        title=f"{len(summary.ranking):,} candidates in {summary.rows:,} rows",
-        facts=["Quorum experiment", summary.name, f"${number(float(summary.spent_usd))} spent on models"],
-        conclusions=[summary.conclusion, summary.out_of_sample],
+def page_of(plan: ExperimentPlan, experiment: Experiment, lines: list[Line]) -> SweepPage:
+    """Return the page of a sweep. The returns in `lines` are drawn if it has no grid of settings to show instead."""
+    summary = experiment.summary
+    objective = plan.goal.metric
+    is_repeated = plan.matrix.seeds * plan.matrix.samples > 1
+    spreads = [_spread(line.spread, objective) if is_repeated else {} for line in summary.ranking]
+    page = sweep_page(
+        experiment.rows,
+        experiment.ranking,
+        currency=experiment.currency,
+        objective=objective,
+        how_ranked=plan.goal.in_words(),
+        more_cells=spreads,
+    )
+    spent = [f"${number(float(summary.spent_usd))} spent on models"] if summary.spent_usd else []
+    page = page._replace(
+        title=f"Interrupted: {page.title}" if experiment.findings.is_interrupted else page.title,
+        facts=[f"Quorum {plan.kind}", summary.name, *spent],
+        conclusions=[*filter(None, (summary.conclusion, summary.out_of_sample))],
         remarks=Remarks.of(summary.assumed, summary.caveats),
-        charts=[ReturnsChart(lines)] if lines else [],
-        chart_caption=_FIRST_DRAW * is_repeated,
         significance=summary.significance,
-        tables=tables,
         failures=summary.failures,
     )
+    if summary.splits or plan.matrix.search or not page.charts:
+        page = page._replace(charts=[ReturnsChart(lines)] if lines else [], chart_caption=_FIRST_DRAW * is_repeated)
+    if not summary.splits:
+        return page
+
+    metrics = [*dict.fromkeys((objective, *(METRICS[name] for name in ("total_return_pct", DRAWDOWN, "sharpe"))))]
+    chains = [{"Chain": Cell(str(n))} | _figures(path, metrics) for n, path in enumerate(summary.paths)]
+    tested = (
+        PageTable("Out of sample", _CHAINS + _SHARED_DAYS * (len(chains) > 1), chains),
+        PageTable("Splits", "", [_split(n, split, objective) for n, split in enumerate(summary.splits)]),
+    )
+    in_hindsight = [table._replace(title=f"In hindsight, by {objective.label}") for table in page.tables]
+    return page._replace(tables=[*tested, *in_hindsight])
+
+
+def _spread(spread: tuple[float, float] | None, objective: Metric) -> dict[str, Cell]:
+    text = " to ".join(measured(value, objective.unit) for value in spread or ())
+    return {f"{objective.label} over seeds and samples": Cell(text, spread and spread[0])}
 
 
 def _figure(values: Metrics, metric: Metric) -> Cell:
@@ -75,14 +84,3 @@ def _split(n: int, split: SplitResult, by: Metric) -> dict[str, Cell]:
         f"{by.label} in training": _figure(chosen.metrics if chosen else {}, by),
         "in the test": _figure(split.out_of_sample, by),
     }
-
-
-def _entry(rank: int, entry: RankingLine, metrics: Sequence[Metric], *, is_repeated: bool) -> dict[str, Cell]:
-    cells = {"Rank": Cell(entry.excluded or str(rank), rank)}
-    cells |= {place: Cell(str(value), value) for place, value in entry.setting.items()}
-    cells |= _figures(entry.metrics, metrics)
-    if is_repeated:
-        by = metrics[0]
-        spread = " to ".join(measured(each, by.unit) for each in entry.spread or ())
-        cells[f"{by.label} over seeds and samples"] = Cell(spread, entry.spread and entry.spread[0])
-    return cells

@@ -1,30 +1,35 @@
-"""Turns the axes of a matrix into candidates, and a candidate into the books to replay.
+"""Describes a sweep, and turns its axes into candidates, and a candidate into the books and the inputs to replay.
 
 Books, models and parameters can be chosen, so each combination is a candidate. Periods, seeds and samples cannot: a
 candidate is judged on all of them together.
 """
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain, product
+from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple, Self
 
 from msgspec.structs import replace
 
-from quorum.archive.reader.files import Place
+from quorum.books.combinations import Build, settings_of
 from quorum.books.deciding import require_stop
-from quorum.reports.measures.sweep_outcomes import Setting
-from quorum.research.experiments.combinations import Build
+from quorum.replay.cassette.find_questions import asked_outside
+from quorum.replay.settings import Period, Sources
+from quorum.reports.measures.sweep_goal import Goal
+from quorum.reports.measures.sweep_outcomes import Setting, values_in_words
 from quorum.research.experiments.matrix_schema import Matrix
+from quorum.research.experiments.shared_data import archive_settings
 from quorum.runs.caveat import Caveat
+from quorum.runs.study import Resumption
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.book.strategy import LARGEST_PARAMETER
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 
 PARAMETER = "strategy.with."
@@ -33,7 +38,7 @@ SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 
 
 class Window(NamedTuple):
-    """The period of one backtest in an experiment, in ns. The end is exclusive; None is the archive's start or end."""
+    """The period of one backtest in an experiment, in ns. The end is exclusive; None leaves it to the book."""
 
     start: int | None
     end: int | None
@@ -48,9 +53,8 @@ class BookFile(NamedTuple):
 
     data: dict[str, Any]
     build: Build
-    archive: Place
-    zone: str = ""
-    """As in `Sources`."""
+    sources: Callable[[Book, Period], Sources]
+    """`Sources.of` with the user's options. Each combination's book gets the inputs that its own replay would have."""
 
 
 class Configuration(NamedTuple):
@@ -78,7 +82,7 @@ class PlannedRun(NamedTuple):
 
 @dataclass(frozen=True)
 class ExperimentPlan:
-    """An experiment's definition, with the books that it names loaded and its dates parsed."""
+    """A sweep: its books, what it varies, its periods, and what it looks for."""
 
     name: str
     matrix: Matrix
@@ -90,14 +94,65 @@ class ExperimentPlan:
     """Why a parameter's value is refused before any backtest, such as one of several tables of weights."""
     is_budget_agreed: bool = False
     """Whether the matrix has a `budget_usd`, and the user trusts its file."""
+    goal: Goal = field(default_factory=Goal)
+    cassette: Path | None = None
+    """Where missing answers of models are recorded. Without it, no model is asked."""
+    kind: Literal["sweep", "experiment"] = "experiment"
+    """What its folder and its page are called."""
+    fails_fast: bool = False
+    """Whether an invalid combination, unreadable data or a missing answer ends the sweep. In a matrix, which may run
+    unattended for days, each fails only its own rows."""
+    resumption: Resumption | None = None
+    _sources: dict[object, Sources] = field(default_factory=dict, init=False)
     _built: dict[Configuration, Book] = field(default_factory=dict, init=False)
     _first_of_kind: dict[object, Book] = field(default_factory=dict, init=False)
     _files: dict[tuple[str, ...], object] = field(default_factory=dict, init=False)
 
+    @classmethod
+    def of_book(cls, file: BookFile, varied: Mapping[str, Sequence[Scalar]], period: Period, **more: Any) -> Self:
+        """Describe a sweep of one book. `more` has other fields, such as the `goal`. Raises BookError."""
+        settings = settings_of(varied)
+        file = file._replace(data=in_sweep(file.data, varied))
+        book = file.build(file.data)
+        fields: dict[str, Any] = {
+            "matrix": Matrix(books=("",), timeout_s=None),
+            "cassette": file.sources(book, period).cassette,
+            "kind": "sweep",
+            "fails_fast": True,
+        }
+        return cls(
+            name=book.name,
+            books={"": file},
+            settings=settings,
+            periods=(Window(*period),),
+            periods_per_year=book.periods_per_year,
+            **fields | more,
+        )
+
+    def check(self) -> None:
+        """Raise BookError if the goal has an unknown name or leaves nothing to run, or a book fails fast."""
+        candidates = self.candidates()
+        if self.matrix.search:
+            searched = {path: self.varied[path][0] for path in self.matrix.search.parameters}
+            self.goal.check_names(candidates[0].setting | searched)
+        else:
+            self.goal.allowed(candidate.setting for candidate in candidates[:1])
+        for candidate in candidates if self.fails_fast else ():
+            try:
+                self.book(candidate)
+            except BookError as error:
+                if candidate.setting:
+                    error.reworded(f"{error} (with {values_in_words(candidate.setting)})")
+                raise
+
     def count_candidates(self) -> int:
         """Return the number of configurations, including those that a search will add."""
-        listed = len(self.books) * (len(self.matrix.models) or 1) * len(self.settings)
-        return listed * (self.matrix.search.trials if self.matrix.search else 1)
+        return len(self._candidates) * (self.matrix.search.trials if self.matrix.search else 1)
+
+    @property
+    def chains_runs(self) -> bool:
+        """Whether a configuration is measured over several backtests in turn."""
+        return len(self.periods) > 1 or self.matrix.validation is not None
 
     @cached_property
     def varied(self) -> dict[str, list[Scalar]]:
@@ -111,9 +166,27 @@ class ExperimentPlan:
         return dict(values)
 
     def candidates(self) -> list[Configuration]:
-        """Return every combination of book, models and listed parameters."""
+        """Return every combination of book, models and listed parameters that no constraint rules out."""
+        return self._candidates
+
+    @cached_property
+    def _candidates(self) -> list[Configuration]:
         axes = product(self.books, list(self.matrix.models) or [""], self.settings)
-        return [Configuration(book, models, tuple(setting.items())) for book, models, setting in axes]
+        listed = [Configuration(book, models, tuple(setting.items())) for book, models, setting in axes]
+        if self.matrix.search:  # a constraint may name a parameter that the search has yet to choose
+            return listed
+        return [candidate for candidate in listed if not self.goal.rules_out(candidate.setting)]
+
+    def sources(self, candidate: Configuration, window: Window) -> Sources:
+        """Return the archive, the period and the recorded answers of a backtest. Raises QuorumError."""
+        book = self.book(candidate)
+        traded = tuple(instrument.traded for instrument in book.instruments)
+        asks = bool(asked_outside(book))
+        key = candidate.book, window[:2], book.replay, book.asks_outside, asks, traded, archive_settings(book)
+        if key not in self._sources:
+            sources = self.books[candidate.book].sources(book, (window.start, window.end))
+            self._sources[key] = replace(sources, cassette=self.cassette if asks else None)
+        return self._sources[key]
 
     def repeats(self, candidate: Configuration, windows: Sequence[Window]) -> list[list[PlannedRun]]:
         """Return a configuration's backtests over some periods, as one list for each seed and sample."""

@@ -8,26 +8,30 @@ from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
+from functools import cache
 from random import Random
-from typing import Protocol
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.archive.reader.files import Place
 from quorum.display.console import ProgressBar
-from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside
+from quorum.replay.cassette.find_questions import asked_outside
 from quorum.replay.process_pool import DIED, Pool
-from quorum.replay.settings import Sources
 from quorum.reports.measures.small_settings import is_unit_shown
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments import worker
+from quorum.research.experiments.model_answers import Asker, asks, span_of
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, PlannedRun, drawn
 from quorum.research.experiments.result_store import ResultStore
-from quorum.research.experiments.shared_data import archive_settings
-from quorum.research.experiments.sweep_questions import asks
-from quorum.research.experiments.worker import BacktestJob, cassette_history, code_digest, data_digest, failure
+from quorum.research.experiments.shared_data import what_is_read
+from quorum.research.experiments.worker import (
+    BacktestJob,
+    cassette_history,
+    code_digest,
+    data_digest,
+    failure,
+    verdicts_digest,
+)
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.runs.caveat import unconfirmed
 from quorum.runs.study import SCREENING_TOLERANCE
@@ -40,21 +44,6 @@ PROVED_AT_RANDOM = 2
 REASONS_NAMED = 3
 Advance = Callable[[int, int], None]
 """Receives the number of backtests that just ended, and by how many the total has shrunk or, if negative, grown."""
-
-
-class AnswerSources(Protocol):
-    """Where backtests find the answers of models."""
-
-    @property
-    def verdicts(self) -> Place | None:
-        """Recorded answers, which come before the cassette's."""
-
-    @property
-    def cassette(self) -> Path | None:
-        """The folder to which new answers are added."""
-
-    def ask(self, book: Book, span: ArchiveSpan, /) -> str:
-        """Ask what a backtest will need, and return why answers are missing, or "" if none is."""
 
 
 class Runner:
@@ -71,22 +60,27 @@ class Runner:
         plan: ExperimentPlan,
         store: ResultStore | None,
         pool: Pool,
-        answers: AnswerSources,
+        asker: Asker | None,
         advance: Advance,
         *,
         scores_votes: bool = False,
     ) -> None:
-        """Without a `store`, nothing is kept for a later run. `scores_votes` adds `SweepOutcome.votes`."""
+        """Without a `store`, nothing is kept for a later run, and without an `asker`, no model is asked.
+
+        `scores_votes` adds `SweepOutcome.votes`.
+        """
         self.plan = plan
         self.outcomes: dict[PlannedRun, SweepOutcome] = {}
         self.books: dict[PlannedRun, Book] = {}
         self.replayed = 0
         self._store = store
         self._pool = pool
-        self._answers = answers
+        self._asker = asker
+        self._cassette = asker.cassette if asker else None
         self._advance = advance
         self._scores_votes = scores_votes
         self._digests: dict[tuple[object, ...], str] = {}
+        self._verdicts_digest = cache(verdicts_digest)
         self._newest = SweepOutcome(setting={})
 
         self._handed_over: dict[PlannedRun, str] = {}
@@ -129,6 +123,8 @@ class Runner:
         """End a study whose results are written. Repeating it runs the user's code anew."""
         if self._store:
             self._store.drop_transient()
+        if self._asker:
+            self._asker.finish()
 
     @property
     def has_disagreed(self) -> bool:
@@ -155,22 +151,17 @@ class Runner:
 
     def job(self, row: PlannedRun) -> BacktestJob:
         """Return what a worker needs for a row. Raises QuorumError if its book is invalid or it has no data."""
-        start, end, warm_from, _ = row.window
+        warm_from = row.window.warm_from
         book = drawn(self.plan.book(row.candidate), row.seed, row.sample)
+        sources = self.plan.sources(row.candidate, row.window)
         self.books[row] = book
-        sources = Sources(
-            archive=self.plan.books[row.candidate.book].archive,
-            zone=self.plan.books[row.candidate.book].zone,
-            start_ns=start,
-            end_ns=end,
-            verdicts=self._answers.verdicts,
-            cassette=self._answers.cassette if asked_outside(book) else None,
-        )
-        data = sources, warm_from, archive_settings(book)
+        if asked_outside(book):
+            sources = replace(sources, cassette=self._cassette)
+        data = sources, warm_from, what_is_read(book)
         if data not in self._digests:
             self._digests[data] = data_digest(sources, warm_from, book)
         job = BacktestJob(book, sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
-        return job._replace(scores_votes=self._scores_votes)
+        return job._replace(scores_votes=self._scores_votes, verdicts=self._verdicts_digest(sources.verdicts))
 
     def _jobs(self, rows: Sequence[PlannedRun]) -> list[tuple[BacktestJob, list[PlannedRun]]]:
         """Return the distinct jobs of some rows, each with its rows, sorted by their data. Invalid rows fail here."""
@@ -207,7 +198,7 @@ class Runner:
                 self._note(alike, result, is_new=True)
 
     def _replay(self, rows: Sequence[PlannedRun]) -> None:
-        history = cassette_history(self._answers.cassette)
+        history = cassette_history(self._cassette)
         missing = []
         for job, alike in self._jobs(rows):
             if outcome := self._without_replay(job, history):
@@ -215,10 +206,15 @@ class Runner:
             else:
                 missing.append((job, alike))
 
-        answers = cassette_history(self._answers.cassette)[-1]
+        answers = cassette_history(self._cassette)[-1]
         sent = [job._replace(answers=answers) if job.sources.cassette else job for job, _ in missing]
         for index, result in self._pool.run(worker.backtest, sent):
-            if self._store and result and not (result.failure or unconfirmed(sent[index].book, result.caveats)):
+            if (
+                self._store
+                and result
+                and sent[index].can_be_stored
+                and not (result.failure or unconfirmed(sent[index].book, result.caveats))
+            ):
                 self._store.add(sent[index].key, sent[index].answers, result)
             self._note(missing[index][1], result, is_new=True)
 
@@ -230,12 +226,10 @@ class Runner:
         book = job.book
         sources = job.sources
         usable = history[-1:] if sources.cassette and not asks(book) else history
-        stored = self._store.find(job.key, usable) if self._store else None
-        if stored or not asks(book):
+        stored = self._store.find(job.key, usable) if self._store and job.can_be_stored else None
+        if stored or not (self._asker and asks(book)):
             return stored
-        missing = self._answers.ask(
-            book, ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns)
-        )
+        missing = self._asker.ask(book, span_of(sources, job.warm_from_ns), sources.verdicts)
         return failure(missing) if missing else None
 
     def _note(self, rows: Sequence[PlannedRun], outcome: SweepOutcome | None, *, is_new: bool = False) -> None:
@@ -250,6 +244,8 @@ class Runner:
         same = {name: getattr(self._newest, name) for name in names}
         same = {name: each for name, each in same.items() if each == getattr(outcome, name)}
         outcome = replace(outcome, returns=array("d", outcome.returns), modules={}, **same)
+        if not self.plan.chains_runs:
+            outcome = replace(outcome, activity=None)
         if outcome.days:
             self._newest = outcome
 

@@ -7,11 +7,13 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.reports.measures.curves import NO_DRAWDOWN, Curve, deepest_drawdown
-from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.sweep_outcomes import RankBy, SweepOutcome, merit_of, rank_of
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
+from quorum.reports.measures.sweep_goal import Goal
+from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.measures.swings import chained_depth, swing_rows
+from quorum.reports.measures.trades import Activity
 from quorum.reports.measures.trading_days import returns_per_year
-from quorum.research.experiments.plan import Configuration
+from quorum.research.experiments.plan import Configuration, ExperimentPlan
 from quorum.schemas.base import NS_PER_DAY
 
 Metrics = dict[str, float | None]
@@ -35,9 +37,7 @@ class CombinedScore(NamedTuple):
     """Whether all its backtests ran in the full engine."""
 
 
-def score(
-    candidate: Configuration, repeats: Sequence[Sequence[SweepOutcome]], rank_by: RankBy, periods_per_year: int
-) -> CombinedScore:
+def score(candidate: Configuration, repeats: Sequence[Sequence[SweepOutcome]], plan: ExperimentPlan) -> CombinedScore:
     """Score one configuration of an experiment. `repeats` has its backtests' results for each seed and sample.
 
     If any backtest stopped trading early, the configuration is excluded: stopping also stops losses, which would
@@ -48,21 +48,27 @@ def score(
         return CombinedScore(candidate, {}, f"refused: {refusal.code}")
     if any(outcome.failure for outcome in outcomes):
         return CombinedScore(candidate, {}, FAILED)
-    each = [repeat[0].metrics if len(repeat) == 1 else chained(repeat, periods_per_year) for repeat in repeats]
-    metrics = mean_of(each)
+
+    goal = plan.goal
+    name = goal.metric.name
+    setting = candidate.setting
+    by_repeat = [runs[0].metrics if len(runs) == 1 else chained(runs, plan.periods_per_year) for runs in repeats]
+    by_repeat = [measures | {name: goal.value(setting, measures)} for measures in by_repeat]
+    metrics = mean_of(by_repeat)
+    merit = goal.merit(metrics)
     if stops := [outcome.stopped.at for outcome in outcomes if outcome.stopped]:
         return CombinedScore(candidate, metrics, f"stopped on {min(stops)[:10]}")
     if not all(any(outcome.fills for outcome in repeat) for repeat in repeats):
         return CombinedScore(candidate, metrics, "never traded")
-    if (merit := merit_of(metrics, rank_by)) is None:
-        return CombinedScore(candidate, metrics, f"has no {rank_by}")
-    values = [one[rank_by] or 0.0 for one in each]
+    if (constraint := goal.broken(setting, metrics)) or merit is None:
+        return CombinedScore(candidate, metrics, f"breaks {constraint.text}" if constraint else f"has no {name}")
+    values = [measures[name] or 0.0 for measures in by_repeat]
     return CombinedScore(candidate, metrics, "", merit, (min(values), max(values)))
 
 
-def ranked(scores: Iterable[CombinedScore], rank_by: RankBy) -> list[CombinedScore]:
-    """Sort scores, the best first and the excluded last. Ties keep their order."""
-    return sorted(scores, key=lambda one: rank_of(one.metrics, rank_by, can_win=not one.excluded))
+def ranked(scores: Iterable[CombinedScore], goal: Goal) -> list[CombinedScore]:
+    """Sort scores: the best first, then the excluded, and last those without figures. Ties keep their order."""
+    return sorted(scores, key=lambda one: (not one.metrics, bool(one.excluded), -(goal.merit(one.metrics) or 0.0)))
 
 
 def winner(ranking: Sequence[CombinedScore]) -> CombinedScore | None:
@@ -80,10 +86,36 @@ def chained(outcomes: Sequence[SweepOutcome], periods_per_year: int) -> Metrics:
     # Daily returns miss the highs and lows within a day, which each run knows.
     depth = chained_depth(np.vstack([swing_rows(each.swings, each.returns) for each in outcomes]))
     drawdown = (deepest_drawdown(times, values) or NO_DRAWDOWN)._replace(depth=depth)
-    return measure(CURVE_METRICS, Curve(times, values, daily, cash, market, yearly, drawdown))
+    metrics = measure(CURVE_METRICS, Curve(times, values, daily, cash, market, yearly, drawdown))
+    activities = [outcome.activity for outcome in outcomes if outcome.activity]
+    return metrics | (measure(ACTIVITY_METRICS, _added_up(activities)) if activities else {})
+
+
+def _added_up(runs: Sequence[Activity]) -> Activity:
+    """Return the trading totals of consecutive runs. Amounts of money are those of runs that each start afresh."""
+    span_ns = sum(run.span_ns for run in runs)
+    traded = fsum(run.traded_notional for run in runs)
+    return Activity(
+        nets=[net for run in runs for net in run.nets],
+        holding_ns=[held for run in runs for held in run.holding_ns],
+        fees=fsum(run.fees for run in runs),
+        traded_notional=traded,
+        equity=[fsum(run.equity[0] * run.span_ns for run in runs) / (span_ns or 1)],
+        exposure=fsum(run.exposure * run.span_ns for run in runs if run.span_ns) / (span_ns or 1),
+        in_market_ns=sum(run.in_market_ns for run in runs),
+        span_ns=span_ns,
+        orders=sum(run.orders for run in runs),
+        fills=sum(run.fills for run in runs),
+        stop_cost=fsum(run.stop_cost for run in runs),
+        stop_slippage=fsum(run.stop_slippage for run in runs),
+        slippage=fsum(run.slippage for run in runs),
+        slippage_bps=fsum(run.slippage_bps * run.traded_notional for run in runs) / (traded or 1),
+    )
 
 
 def mean_of(each: Sequence[Metrics]) -> Metrics:
     """Return the mean of each metric, or None for one that lacks a value anywhere."""
+    if len(each) == 1:
+        return each[0]
     known = {name: [value for one in each if (value := one[name]) is not None] for name in each[0]}
     return {name: round(fsum(all_) / len(each), 6) if len(all_) == len(each) else None for name, all_ in known.items()}

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.archive.reader.archive import archived_inputs
+from quorum.archive.reader.series import may_read_series
 from quorum.market.frame import Floats, Ints
 from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
@@ -296,6 +297,11 @@ def _storable(activity: Activity) -> Activity:
         holding_ns=array("q", np.asarray(activity.holding_ns).tobytes()),
         equity=(float(np.mean(activity.equity)),),
     )
+
+
+def what_is_read(book: Book) -> tuple[object, ...]:
+    """Return a key that is equal for books which read the same rows of an archive. Commands go by the book's name."""
+    return archive_settings(book), book.name, book.mark_every_min, may_read_series(book)
 
 
 def archive_settings(book: Book) -> tuple[object, ...]:

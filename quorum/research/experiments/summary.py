@@ -6,6 +6,8 @@ A path is a chain of test windows, as if one account had traded them all.
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from functools import partial
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -17,17 +19,19 @@ from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.assumptions import assumed_line
 from quorum.reports.measures.caveats.settings import of_intervals
-from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, of_ranking, of_refused_rows
+from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, of_ranking, of_refused_rows, values_in_words
 from quorum.reports.measures.trading_days import returns_per_year
-from quorum.reports.pages.choice import Choice, Chosen, hindsight_caveats
-from quorum.research.experiments.experiment import Findings
+from quorum.reports.pages.choice import NO_RESULT, Choice, Chosen, hindsight_caveats
+from quorum.research.experiments.experiment import Findings, row_of
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.matrix_schema import Matrix
-from quorum.research.experiments.plan import Window, drawn
+from quorum.research.experiments.model_answers import asks, question_settings
+from quorum.research.experiments.plan import ExperimentPlan, Window, drawn
 from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import CombinedScore, Metrics, chained, mean_of, winner
 from quorum.runs.caveat import Caveat, Remedy
 from quorum.runs.remarks import warnings_of
+from quorum.runs.study import NO_VERDICT
 from quorum.schemas.base import NS_PER_DAY
 
 MAX_WINDOWS_NAMED = 3
@@ -75,29 +79,44 @@ class ExperimentSummary(msgspec.Struct, frozen=True, kw_only=True):
     ranking: list[RankingLine]
 
 
-def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> ExperimentSummary:
-    """Return the summary of a finished experiment."""
+class Experiment(NamedTuple):
+    """All that is said about a sweep."""
+
+    findings: Findings
+    summary: ExperimentSummary
+    rows: list[SweepOutcome]
+    """One for each candidate, in the order of `findings.candidates`."""
+    ranking: list[SweepOutcome]
+    """The same rows, the best first."""
+    choice: Choice | None
+    caveats: list[Caveat]
+    uncoded_caveats: tuple[str, ...]
+    """Sentences on the test of luck, on the models' bill, and on screening."""
+    currency: str
+
+
+def conclude(runner: Runner, found: Findings, spent_usd: Decimal) -> Experiment:
+    """Sum up an experiment. An interrupted one is not tested for luck, because its winner is not known."""
     plan = runner.plan
-    choice = choice_of(runner, found.ranking)
+    folds = found.folds
+    by_candidate = {one.candidate: row_of(runner, one) for one in found.ranking}
+    choice = None if found.is_interrupted else choice_of(runner, found)
     significance = choice.significance() if choice else None
     paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
     median = median_path(folds, found, paths, plan.periods_per_year)
-    splits = []
-    for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
-        best = winner(ranking)
-        holdouts = sorted(each for each in found.tested if each.split == split)
-        metrics = _measured([found.tested[each] for each in holdouts], plan.periods_per_year)
-        tests = [_dates(each.window) for each in holdouts]
-        splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
     failures = Counter(sorted(outcome.error for outcome in runner.outcomes.values() if outcome.error))
-    no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
-    uncoded = *(significance.caveats if significance else ()), *runner.caveats()
-    return ExperimentSummary(
+    caveats = [*caveats_of(runner, folds, found)]
+    uncoded = *(significance.caveats if significance else ()), *_of_models(runner, spent_usd), *runner.caveats()
+
+    # The books of a matrix may differ in their currency, and in what was assumed.
+    best = next((plan.book(one.candidate) for one in found.ranking if one.metrics), None)
+    is_tested = plan.kind == "experiment" and not found.is_interrupted
+    summary = ExperimentSummary(
         name=plan.name,
-        conclusion=significance.sentence if significance else no_winner,
-        out_of_sample=out_of_sample(paths, median),
-        assumed=_assumed(runner, found.ranking),
-        caveats=warnings_of(caveats_of(runner, folds, found), "terminal", uncoded),
+        conclusion=significance.sentence if significance else _without_verdict(plan, found),
+        out_of_sample=out_of_sample(paths, median) if is_tested else "",
+        assumed=assumed_line(best) if best else "",
+        caveats=warnings_of(caveats, "terminal", uncoded),
         significance=significance,
         rows=len(runner.outcomes),
         failures=dict(failures.most_common()),
@@ -105,15 +124,43 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         matrix=plan.matrix,
         paths=paths,
         median_path=median,
-        splits=splits,
+        splits=[_split(plan, found, split) for split in range(len(folds.training))],
         ranking=list(map(_entry, found.ranking)),
+    )
+    rows = [by_candidate[candidate] for candidate in found.candidates]
+    return Experiment(
+        found, summary, rows, [*by_candidate.values()], choice, caveats, uncoded, best.currency if best else ""
     )
 
 
-def _assumed(runner: Runner, ranking: Sequence[CombinedScore]) -> str:
-    """Return what was assumed for the best candidate that has figures. The books of a matrix may differ in that."""
-    best = next((one.candidate for one in ranking if one.metrics), None)
-    return assumed_line(runner.plan.book(best)) if best else ""
+def _without_verdict(plan: ExperimentPlan, found: Findings) -> str:
+    if found.is_interrupted:
+        return NO_VERDICT
+    if winner(found.ranking):
+        return NO_RESULT.sentence
+    lacks = "breaks a constraint, " * bool(plan.goal.constraints)
+    return f"No winner: every candidate failed, stopped early, never traded, {lacks}or has no {plan.goal.metric.name}."
+
+
+def _split(plan: ExperimentPlan, found: Findings, split: int) -> SplitResult:
+    best = winner(found.training[split])
+    holdouts = sorted(holdout for holdout in found.tested if holdout.split == split)
+    metrics = _measured([found.tested[holdout] for holdout in holdouts], plan.periods_per_year)
+    if best and metrics:
+        metrics = metrics | {plan.goal.metric.name: plan.goal.value(best.candidate.setting, metrics)}
+    tests = [_dates(holdout.window) for holdout in holdouts]
+    return SplitResult(list(map(_dates, found.folds.training[split])), tests, _entry(best) if best else None, metrics)
+
+
+def _of_models(runner: Runner, spent_usd: Decimal) -> Iterator[str]:
+    """Yield what the models have cost, and whether the combinations were asked different questions."""
+    plan = runner.plan
+    if spent_usd:
+        yield f"Models cost ${spent_usd:,.4f} in this sweep; returns are before these costs."
+    books = [plan.book(candidate) for candidate in {row.candidate for row in runner.books}] if plan.cassette else []
+    ways = len({question_settings(book) for book in books if asks(book)})
+    if ways > 1:
+        yield f"The settings may change the questions in {ways:,} ways, so rows can differ by their answers alone."
 
 
 def _entry(one: CombinedScore) -> RankingLine:
@@ -124,32 +171,40 @@ def _dates(window: Window) -> str:
     return " to ".join(day(each * NS_PER_DAY) for each in window.days)
 
 
-def choice_of(runner: Runner, ranking: Sequence[CombinedScore]) -> Choice | None:
-    """Collect the daily returns of an experiment's configurations, for testing the winner against luck.
+def choice_of(runner: Runner, found: Findings) -> Choice | None:
+    """Collect the daily returns of an experiment's configurations on the winner's own days, to test it against luck.
 
     One backtest of each is used, because an average over seeds would understate volatility.
     """
-    if winner(ranking) is None:
+    best = winner(found.ranking)
+    own = runner.as_written(best.candidate) if best else []
+    days = sorted({at for outcome in own for at in outcome.days[outcome.idle_days :]})
+    if best is None or not days:
         return None
-    runs = [runner.as_written(one.candidate) for one in ranking if one.metrics]
-    days = sorted({each for outcome in runs[0] for each in outcome.days})
-    book = runner.books[runner.plan.rows(ranking[0].candidate, runner.plan.periods)[0]]
+    has_figures = {one.candidate for one in found.ranking if one.metrics}
+    runs = {row: runner.as_written(each) for row, each in enumerate(found.candidates) if each in has_figures}
+    book = runner.plan.book(best.candidate)
     chosen = Chosen(
-        row=0,
-        name=", ".join(f"{place} {value}" for place, value in ranking[0].candidate.setting.items()),
-        trades=sum(outcome.trades for outcome in runs[0]),
+        row=found.candidates.index(best.candidate),
+        name=values_in_words(best.candidate.setting),
+        trades=sum(outcome.trades for outcome in own),
         periods_per_year=runner.plan.periods_per_year,
-        trials=tuple(outcome.trial for run in runs for outcome in run),
+        trials=tuple(outcome.trial for run in runs.values() for outcome in run),
         caveats=(*of_intervals(book), *hindsight_caveats(book)),
     )
-    rows = [row for row, one in enumerate(ranking) if one.metrics]
-    market = _on(days, [outcome.held for outcome in runs[0]])
-    cash = np.column_stack([_on(days, [replace(each, returns=each.cash_returns) for each in run]) for run in runs])
-    return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market, cash)
+    on_days = partial(_on, tuple(days))
+    returns = np.column_stack([on_days(run) for run in runs.values()])
+    cash = np.zeros_like(returns)
+    for column, run in enumerate(runs.values()):
+        if any(outcome.cash for outcome in run):
+            cash[:, column] = on_days([replace(outcome, returns=outcome.cash_returns) for outcome in run])
+    return Choice(chosen, list(runs), np.array(days), returns, on_days([outcome.held for outcome in own]), cash)
 
 
-def _on(days: Sequence[int], outcomes: Sequence[SweepOutcome]) -> Floats:
+def _on(days: tuple[int, ...], outcomes: Sequence[SweepOutcome]) -> Floats:
     """Return the daily returns of runs on the given days. Two periods may share a day."""
+    if len(outcomes) == 1 and outcomes[0].days[-len(days) :] == days:
+        return np.asarray(outcomes[0].returns, float)[-len(days) :]
     growth: dict[int, float] = {}
     for outcome in outcomes:
         for at, change in zip(outcome.days, outcome.returns, strict=True):
@@ -166,10 +221,18 @@ def _measured(tests: Sequence[Sequence[SweepOutcome]], periods_per_year: int) ->
 
 def caveats_of(runner: Runner, folds: Folds, found: Findings) -> Iterator[Caveat]:
     """Yield what to know before quoting an experiment."""
+    if found.is_interrupted:
+        yield _interruption(len(found.ranking), runner.plan.count_candidates())
     yield from _caveats(runner, found.ranking)
     yield from _test_caveats(found)
     yield from restart_caveats(runner, folds, found)
     yield from _cold_caveats(runner, folds, found)
+
+
+def _interruption(done: int, planned: int) -> Caveat:
+    """Return the caveat of a sweep that has results for only so many of its combinations."""
+    finding = "The sweep was interrupted; {done:,} of {planned:,} settings are complete"
+    return Caveat.of("partial", finding, "run it again to resume it", done=done, planned=planned)
 
 
 def _caveats(runner: Runner, ranking: Sequence[CombinedScore]) -> Iterator[Caveat]:
@@ -177,11 +240,15 @@ def _caveats(runner: Runner, ranking: Sequence[CombinedScore]) -> Iterator[Cavea
         finding = "{count:,} of {rows:,} rows failed, and the choice was made without their candidates. One says: {why}"
         why = failures[0].removesuffix(".")
         yield Caveat.of("rows_excluded", finding, count=len(failures), rows=len(runner.outcomes), why=why)
+    if idle := sum(bool(one.metrics) and not row_of(runner, one).traded_to_the_end for one in ranking):
+        finding = "{count:,} of {rows:,} settings stopped trading early, or never traded"
+        yield Caveat.of("rows_excluded", finding, count=idle, rows=len(ranking))
     rows = sorted(runner.outcomes, key=repr)
     yield from of_refused_rows([replace(runner.outcomes[row], setting=row.candidate.setting) for row in rows])
     runs = [(one.candidate, runner.as_written(one.candidate)) for one in ranking if one.metrics]
-    if len({tuple(outcome.days for outcome in run) for _, run in runs}) > 1:
-        remedy = "set `periods` to days that all of them cover"
+    days = [[outcome.days for outcome in run] for _, run in runs]
+    if any(of_run != days[0] for of_run in days):
+        remedy = "choose a period that all of them cover"
         yield Caveat.of("different_days", "The candidates have prices on different days", remedy)
     if runner.plan.matrix.samples > 1 and all(drawn(book, 0, 1) is book for book in runner.books.values()):
         yield Caveat.of("no_effect", "samples changed nothing: built-in voters always give the same answer")

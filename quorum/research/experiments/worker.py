@@ -15,21 +15,23 @@ from msgspec.structs import replace
 
 import quorum
 from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.files import Place
 from quorum.archive.reader.row_tally import rows_to_read
-from quorum.archive.reader.series import may_read_series
 from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.result_store import TRANSIENT
-from quorum.research.experiments.shared_data import SharedData, archive_settings
+from quorum.research.experiments.shared_data import SharedData, what_is_read
 from quorum.research.experiments.user_modules import imported_modules
 from quorum.research.experiments.vote_log import VoteLog
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.runs.cassette import SUFFIX
+from quorum.runs.log import log_sha256_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import QuorumError
+from quorum.strategies.host.loading import is_function
 from quorum.strategies.library import built_in_name
 
 STDERR = 2
@@ -52,6 +54,7 @@ class BacktestJob(NamedTuple):
     warm_from_ns: int = 0
     answers: str = ""
     scores_votes: bool = False
+    verdicts: str = ""
 
     @property
     def key(self) -> str:
@@ -59,8 +62,14 @@ class BacktestJob(NamedTuple):
 
         The book contains its own code and prompt, and the digests of its models' files.
         """
-        digest = sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + encode(self.book)).hexdigest()
+        inputs = f"{self.code}{self.data}{self.scores_votes}{self.verdicts}{self.sources.zone}"
+        digest = sha256(inputs.encode() + encode(self.book)).hexdigest()
         return TRANSIENT + digest if self.reads_other_files else digest
+
+    @property
+    def can_be_stored(self) -> bool:
+        """Whether the key tells results apart. No digest covers a function in a notebook, or the answers in a lake."""
+        return not (any(map(is_function, self.book.code)) or (self.sources.verdicts and not self.verdicts))
 
     @property
     def reads_other_files(self) -> bool:
@@ -125,8 +134,7 @@ def load_data(job: BacktestJob) -> SharedData:
     """Return a job's data, which this process keeps until a job needs other data. Raises QuorumError."""
     sources = job.sources
     book = job.book
-    # Commands are read by the book's name.
-    key = sources, job.data, job.answers, book.name, archive_settings(book), may_read_series(book)
+    key = sources, job.data, job.answers, what_is_read(book)
     if key not in _loaded:
         _loaded.clear()
         shared = SharedData(sources, book, job.warm_from_ns)
@@ -166,6 +174,13 @@ def data_digest(sources: Sources, warm_from_ns: int, book: Book) -> str:
     archive = open_archive(sources.archive, book, warm_from_ns, sources.end_ns)
     rows = rows_to_read(archive, book.mark_every_min).digests
     return sha256(repr((span, rows, sorted(archive.refused.items()))).encode()).hexdigest()
+
+
+def verdicts_digest(place: Place | None) -> str:
+    """Return a digest of the answers in a run or a cassette; an empty string for any other place."""
+    if not isinstance(place, Path):
+        return ""
+    return log_sha256_of(place) or cassette_history(place)[-1]
 
 
 def cassette_history(cassette: Path | None) -> list[str]:

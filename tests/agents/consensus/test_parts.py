@@ -14,7 +14,7 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
 from quorum.market.frame import Frame
 from quorum.replay.warm_up_events import WarmUpBuilder, bar_tables
-from quorum.research.experiments.sweep_questions import question_settings
+from quorum.research.experiments.model_answers import question_settings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode, encode_lines

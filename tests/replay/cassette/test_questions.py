@@ -10,13 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.books.combinations import settings_of
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Sources
-from quorum.research.experiments.combinations import settings_of
 from quorum.runs.log import log_sha256_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, ModelSettings

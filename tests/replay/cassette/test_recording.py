@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.books.combinations import settings_of
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.ask_models import InterruptedRecordingError
 from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
@@ -17,7 +18,6 @@ from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.combinations import settings_of
 from quorum.research.experiments.shared_data import SharedData
 from quorum.runs.answer_coverage import AnswerCoverage
 from quorum.runs.cassette import read_cassette
@@ -34,7 +34,7 @@ from quorum.schemas.events.verdicts import (
 )
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import MODELS, bars, book, model, record, replay
-from tests.support.research.sweeps import ask_for_sweep, book_with
+from tests.support.research.sweeps import book_with, experiment_of, plan_of
 
 pytestmark = pytest.mark.slow
 
@@ -315,9 +315,8 @@ def test_a_sweep_calls_models_once_for_all_settings(scene: Scene) -> None:
     }
     settings = settings_of({"risk.order_pct": (5, 10, 20)})
     sources = Sources(archive=scene.root / "archive", cassette=scene.root / "cassette")
-    (bill,) = ask_for_sweep(data, settings, sources)
-    assert bill.startswith("Models cost $0.")
-    assert ask_for_sweep(data, settings, sources) == []
+    first, again = (experiment_of(plan_of(data, settings, sources)).summary for _ in range(2))
+    assert 0 == again.spent_usd < first.spent_usd < 1
     calls = scene.calls()
     assert calls >= QUESTIONS
     shared_data = SharedData(sources, book_with(data, settings[0]))
@@ -337,7 +336,7 @@ def test_a_sweep_raises_if_answers_are_missing(scene: Scene) -> None:
     }
     sources = Sources(archive=scene.root / "archive", cassette=scene.root / "cassette")
     with pytest.raises(QuorumError, match="questions to model 'one' have no answer: over budget"):
-        ask_for_sweep(data, [{}], sources)
+        experiment_of(plan_of(data, [{}], sources))
 
 
 def test_a_damaged_cassette_raises_without_calling_models(scene: Scene) -> None:

@@ -5,16 +5,15 @@ from pathlib import Path
 
 import pytest
 
+from quorum.books.combinations import settings_of
 from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
-from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.figures import HeatMap, LineChart
 from quorum.reports.pages.sweep import sweep_charts
-from quorum.reports.pages.sweep_page import MAX_ROWS, write_sweep_page
+from quorum.reports.pages.sweep_page import MAX_ROWS
 from quorum.research.charts import sweep_chart
-from quorum.research.experiments.combinations import settings_of
 from quorum.schemas.book.parse import Scalar
-from tests.support.replay.fake_run import book_of
+from tests.support.research.sweeps import write_page
 
 STOP = Stop(at="2024-04-03T00:00:00.000Z", why="the <b>drawdown</b> breaker tripped", idle_days=200.0)
 
@@ -45,7 +44,7 @@ def outcomes(varied: Mapping[str, Sequence[Scalar]]) -> list[SweepOutcome]:
 def test_the_page_has_a_table_and_a_chart(varied: dict[str, list[Scalar]], kinds: list[type], tmp_path: Path) -> None:
     found = outcomes(varied)
     assert list(map(type, sweep_charts(found))) == kinds
-    write_sweep_page(book_of("A"), found, NO_RESULT, tmp_path / "sweep.html")
+    write_page(found, tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert page.count('<td data-v="to the end">') == len(found) - 1
     assert "the &lt;b&gt;drawdown&lt;/b&gt; breaker tripped" in page
@@ -62,7 +61,7 @@ def test_a_notebooks_heatmap_has_a_panel_per_other_setting_centered_on_zero() ->
 
 
 def test_a_long_table_is_truncated_with_a_note(tmp_path: Path) -> None:
-    write_sweep_page(book_of("A"), outcomes({"a": range(MAX_ROWS + 5)}), NO_RESULT, tmp_path / "sweep.html")
+    write_page(outcomes({"a": range(MAX_ROWS + 5)}), tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert f"The first {MAX_ROWS} are listed; sweep.csv has all." in page
     assert "2024-04-02" not in page, "the run that stopped is last"

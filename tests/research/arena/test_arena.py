@@ -43,7 +43,7 @@ def vote(q):
 @pytest.fixture(autouse=True)
 def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
+    monkeypatch.setattr("quorum.cli.backtest.sweep.pool_of", lambda *_: InProcess())
     bars = []
     for k, (before, close) in enumerate(zip([100, *CLOSES], CLOSES, strict=False)):
         at = DAY + (k + 1) * NS_PER_DAY

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.research.experiments import outputs
+from quorum.research.experiments import sweep_runner
 from quorum.runs.study import Study
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
@@ -63,7 +63,7 @@ def test_an_interrupted_matrix_resumes_unless_a_module_has_changed(
 
     write_strategy(SIDES["module"])
     with monkeypatch.context() as patched:
-        patched.setattr(outputs, "summarize", interrupt)
+        patched.setattr(sweep_runner, "conclude", interrupt)
         sweep_with(1)
     assert f"{replayed} replayed now" in sweep_with(side)
     assert is_gain() == (side > 0)

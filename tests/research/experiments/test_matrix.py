@@ -258,7 +258,7 @@ def test_only_one_process_runs_an_experiment(lab: Lab) -> None:
     ("matrix", "reason"),
     [
         ({"seed": 2}, "unknown field `seed`"),
-        ({"rank_by": "end_equity"}, "use one of sharpe"),
+        ({"rank_by": "end_equity"}, "rank_by cannot be"),
         ({"parameters": {"risk.order_pc": [1]}}, "did you mean order_pct"),
         ({"parameters": SIZES, "search": SEARCH}, "varied twice"),
         ({"periods": [{"to": "2024-02-01"}, {"from": "2024-01-01"}]}, "overlap"),

@@ -8,9 +8,8 @@ import yaml
 
 import quorum
 from quorum.replay.process_pool import GradualPool
-from quorum.research.experiments.folds import folds_of
 from quorum.research.experiments.matrix_file import load_plan
-from quorum.research.experiments.outputs import run_into
+from quorum.research.experiments.sweep_runner import run_sweep
 from tests.support.research.daily_bars import CLIMB, FIRST, FREE, walk
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
@@ -39,8 +38,8 @@ def test_frames_give_the_result_of_a_matrix(tmp_path, validation):
     vary = {"features.ema_fast": [3, 5, 8], "exits.stop_pct": [4, 30]}
     choosing = {"validation": validation, "rank_by": "sortino"}
     (tmp_path / "m.yaml").write_text(yaml.safe_dump({"books": [str(book)], "parameters": vary, **choosing}))
-    plan = load_plan(tmp_path / "m.yaml")
-    summary, _ = run_into(tmp_path / "out", plan, folds_of(plan), GradualPool(1), tmp_path / "cassette")
+    plan = load_plan(tmp_path / "m.yaml", tmp_path / "out")
+    summary = run_sweep(plan, tmp_path / "out", GradualPool(1)).experiment.summary
 
     swept = quorum.sweep(bars=bars, rule="ema_cross", vary=vary, workers=1, **choosing)
     assert swept.out_of_sample.sentence == summary.out_of_sample
@@ -65,7 +64,7 @@ def test_signals_are_ranked_by_the_named_metric():
 @pytest.mark.parametrize(
     ("choosing", "message"),
     [
-        ({"rank_by": "profit"}, "use one of sharpe"),
+        ({"rank_by": "profit"}, "did you mean profit_factor"),
         ({"validation": "walk_forward"}, "write for example validation="),
         ({"validation": {"method": "walk_forward", "train_days": 9}}, "test_days"),
         ({"validation": FORWARD | {"train_days": 900}}, "none is left"),

@@ -11,22 +11,23 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 
+from quorum.books.combinations import settings_of
 from quorum.books.files import build_book
 from quorum.replay import process_pool
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import bars_table, walk
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import read_choice
-from quorum.research.experiments import runner, sweep_runner
-from quorum.research.experiments.combinations import settings_of
+from quorum.research.experiments import runner
 from quorum.research.experiments.shared_data import SharedData
 from quorum.research.screening.account import TradingTerms
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
-from quorum.runs.study import UNFINISHED, Study
+from quorum.runs.study import Study
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.codec import encode
 from tests.support.cli.commands import quorum
+from tests.support.research.sweeps import plan_of
 
 NAME = "X/USD@test"
 BOOK: dict[str, Any] = {
@@ -168,7 +169,9 @@ def test_books_that_differ_only_in_parameters_are_built_once_and_equal_those_bui
         return build_book(data, Path("book.yaml"))
 
     settings = settings_of({"risk.order_pct": [5, 10], "strategy.with.stop": [1, 2.5, 3]})
-    books = sweep_runner.Sweeper(BOOK, settings, Sources(archive="bars.parquet"), build).books
+    plan = plan_of(BOOK, settings, Sources(archive="bars.parquet"), build)
+    built.clear()
+    books = list(map(plan.book, plan.candidates()))
     assert len(built) == 2
     assert [encode(each) for each in books] == [encode(build(with_values(BOOK, each))) for each in settings]
 
@@ -186,7 +189,6 @@ def test_an_interrupted_sweep_says_what_is_unproved_and_resumes(monkeypatch: pyt
     replayed = spy(monkeypatch)
     assert quorum("sweep", "book.yaml", STOPS).code == 0
     assert (len(replayed), sum(proved())) == (3, 5)
-    assert not (OUT / UNFINISHED).exists()
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.cli.backtest import matrix as command
+from quorum.cli.backtest import sweep as command
 from quorum.research.experiments import worker
 from quorum.research.experiments.outputs import RESULTS
 from quorum.research.experiments.summary import SUMMARY

@@ -118,10 +118,11 @@ function columns(chosen) {
 }
 
 function studyItem([study, listed]) {
-  const { kind, significance, candidates } = listed;
+  const { kind, significance, candidates, planned } = listed;
   return h("li", { key: study },
     h("a", { href: url({ page: "study", study }) }, name(bookName(study))), " ",
-    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), h("p.folder", name(listed.folder)), noteOf(listed),
+    planned ? badge(`unfinished ${kind}`, "warn") : badge(`${kind} of ${format.count(candidates)}`),
+    editButton({ ...listed, id: study }), h("p.folder", name(listed.folder)), noteOf(listed),
     caption(prose(significance)),
   );
 }

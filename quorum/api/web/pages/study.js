@@ -24,8 +24,10 @@ const METRICS = {
   sharpe: ["Sharpe ratio", format.fixed],
   trades: ["Trades", format.count],
 };
+/** Return the label and the format of a measure. A sweep may be ranked by any other. */
+const shownAs = (metric) => METRICS[metric] ?? [metric, format.fixed];
 
-/** The row that is being replayed or has failed to, with its study. */
+/** The row that is being replayed or the sweep that is being resumed, or whichever has failed, with its study. */
 let opening = {};
 
 /** Replay a row unless that has been done, and pass the id of its run to `show`. */
@@ -45,6 +47,26 @@ async function openRow(study, rank, show) {
   refresh();
 }
 
+/** Start an interrupted sweep again. Its page is drawn anew once it has ended. */
+async function resume(study, request) {
+  const own = (opening = { study, isBusy: true });
+  refresh();
+  try {
+    own.job = await post(apiUrl("/jobs"), { ...request, action: "sweep" });
+    await whenEnded(own.job);
+    await checkServer();
+  } catch (error) {
+    own.error = error.message;
+  }
+  own.isBusy = false;
+  refresh();
+}
+
+function resumeButton(study, request, isBusy) {
+  const label = request.max_usd == null ? "Resume" : `Resume, for at most $${request.max_usd} in all`;
+  return h("div.controls", button(label, () => resume(study, request), { class: "primary", disabled: isBusy }));
+}
+
 /** Return the number with which a cell such as "−2.1 (−6.0 to 1.3)" begins, or else its text. */
 const figureIn = (cell) => (/^−?\d/.test(cell) ? parseFloat(cell.replace("−", "-").replaceAll(",", "")) : cell === "–" ? null : cell);
 
@@ -54,7 +76,7 @@ export async function studyPage(route) {
   const league = study.has_league && (await recent(`/studies/${encodeURIComponent(route.study)}/league`));
   const rows = study.rows.map((row, i) => ({ ...row, id: i + 1 }));
   const places = [...new Set(rows.flatMap((row) => Object.keys(row.setting)))];
-  const metrics = Object.keys(METRICS).filter((metric) => rows.some((row) => row.metrics[metric] != null));
+  const metrics = [...new Set([study.rank_by, ...Object.keys(METRICS)])].filter((metric) => rows.some((row) => row.metrics[metric] != null));
   const labels = labelsOf(places, ["Rank", "Run", "Proved", "Note", ...Object.values(METRICS).map(([label]) => label)]);
   const [isSweep, listed] = [study.kind === "sweep", server.studies[route.study]];
   const { isBusy, job, error } = opening.study === route.study ? opening : {};
@@ -67,7 +89,7 @@ export async function studyPage(route) {
   const columns = Object.fromEntries(own.length ? own : [
     ["Rank", { value: (row) => row.id, left: true, show: (rank, row) => [h("span.rank", rank), open && opener(row)] }],
     ...places.map((place) => [labels.get(place), { value: (row) => row.setting[place], show: (x) => name(valueLabel(place, x)) }]),
-    ...metrics.map((metric) => [METRICS[metric][0], { value: (row) => row.metrics[metric], show: METRICS[metric][1] }]),
+    ...metrics.map((metric) => [shownAs(metric)[0], { value: (row) => row.metrics[metric], show: shownAs(metric)[1] }]),
     ["Proved", { value: (row) => (hasResult(row) ? row.is_proved : null), show: (is) => (is ? "yes" : "no") }],
     ...(rows.some((row) => row.note) ? [["Note", { value: (row) => row.note, left: true }]] : []),
   ]);
@@ -79,19 +101,21 @@ export async function studyPage(route) {
       ? "To see a row's trades, replay it: `quorum replay SWEEP --row 1`."
       : "The strategy was a function in a notebook. To see a row's trades, call `quorum.backtest` there with its settings.");
   return [
-    heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,
+    heading(name(bookName(route.study)),
+      study.planned ? `Unfinished ${study.kind}` : `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,
       listed && editButton({ ...listed, id: route.study })),
     listed && noteOf(listed),
     league
       ? leagueCards(league, route.study, study.caveats)
-      : card("Could it be luck?", h("p", prose(study.significance)),
+      : card(study.planned ? "Not finished" : "Could it be luck?", h("p", prose(study.significance)),
         caveats(warnings.slice(0, MOST_WARNINGS)),
+        study.resumption && canKeep() && resumeButton(route.study, study.resumption, isBusy),
         study.assumed && h("p.assumed", study.assumed),
         otherWarnings.length > 0 && folded(format.plural(otherWarnings.length, "more warning"), caveats(otherWarnings))),
     !isArena && heatMap(rows, labels, metrics, route, open),
-    (jobs.length > 0 || error) && h("section.card.floating", { "aria-label": "Opening a row" }, jobList(jobs),
+    (jobs.length > 0 || error) && h("section.card.floating", { "aria-label": opening.rank ? "Opening a row" : "Resuming" }, jobList(jobs),
       error && failure(error), !isBusy && h("div.controls", button("Close", () => (opening = {}) && refresh()))),
-    !league && card(isSweep ? "Runs" : "Candidates", isSweep && caption(how),
+    !league && rows.length > 0 && card(isSweep ? "Runs" : "Candidates", (isSweep || open) && caption(how),
       dataTable({ id: "rows", label: "Candidates by rank", rows, columns, sort: "Rank" }),
       !own.length && caption(HOW_PROVED)),
   ];
@@ -122,7 +146,7 @@ function heatMap(rows, labels, metrics, route, open) {
   const [across, metric] = [pick(axes, route.across), pick(metrics, route.metric)];
   if (!across || !metric) return null;
   const others = axes.filter((place) => place !== across);
-  const [down, [label, show], valueOf] = [pick(others, route.down), METRICS[metric], (row) => row.metrics[metric]];
+  const [down, [label, show], valueOf] = [pick(others, route.down), shownAs(metric), (row) => row.metrics[metric]];
   const measured = rows.filter((row) => valueOf(row) != null).sort((a, b) => valueOf(a) - valueOf(b));
   const cells = Map.groupBy(measured, ({ setting }) => `${setting[across]} ${setting[down]}`);
   const largest = Math.max(-valueOf(measured[0]), valueOf(measured.at(-1))) || 1;
@@ -137,7 +161,7 @@ function heatMap(rows, labels, metrics, route, open) {
       show(median), found.some((row) => row.note) && " ×");
   };
   const controls = [
-    select("Show", metrics.map((each) => [each, METRICS[each][0]]), metric, (chosen) => adjust({ metric: chosen })),
+    select("Show", metrics.map((each) => [each, shownAs(each)[0]]), metric, (chosen) => adjust({ metric: chosen })),
     down && select("Across", named(axes), across, (chosen) => adjust({ across: chosen })),
     down && select("Down", named(others), down, (chosen) => adjust({ down: chosen })),
   ];

@@ -16,9 +16,10 @@ const earlier = remembered("quorum-drafts", Object.create(null), (all) =>
 let arrival = null;
 
 /** Return the choices in a job's request, as a form has them. */
-function choicesIn({ settings = {}, vary = {}, models = null, rule = null, instruments = [], name, start, end, max_usd }) {
+function choicesIn({ settings = {}, vary = {}, models = null, rule = null, instruments = [], name, start, end, max_usd, rank_by, constraints = [] }) {
   const texts = (entries) => Object.fromEntries(entries.map(([id, value]) => [id, String(value ?? "")]));
-  const fields = texts(Object.entries({ name, start, end, max_usd }).filter(([, value]) => value || value === 0));
+  const fields = texts(Object.entries({ name, start, end, max_usd, rank_by, constraints: constraints.join(", ") })
+    .filter(([, value]) => value || value === 0));
   return { settings: texts(Object.entries(settings)), vary: { ...vary }, fields, models, rule, instruments };
 }
 
@@ -45,7 +46,7 @@ export const chosenRule = ({ rule, form: { options } }) =>
   options.rules.find(({ name }) => name === rule) ?? options.rules.find(({ name }) => name === options.rule);
 
 export function requestOf(draft) {
-  const { base, settings, vary, fields: { max_usd, ...fields }, models, rule, instruments, form } = draft;
+  const { base, settings, vary, fields: { max_usd, constraints = "", ...fields }, models, rule, instruments, form } = draft;
   // The fields of the previous rule can still be edited while the form of the next one is loading.
   const applies = ([id]) => !form || !id.startsWith(PARAMETER) || chosenRule(draft).parameters.some(({ setting }) => setting === id);
   const isText = (id, text) => form?.options.settings.some((each) => each.setting === id && each.choices.includes(text));
@@ -57,6 +58,7 @@ export function requestOf(draft) {
     Object.fromEntries(Object.entries(typed).filter(applies).map(([id, text]) => [id, convert(text, id)]));
   return {
     base, models, rule, instruments, ...fields, max_usd: valueOf(max_usd), vary: sent(vary, String),
+    constraints: constraints.split(",").map((text) => text.trim()).filter(Boolean),
     settings: sent(settings, (text, id) => (isText(id, text) ? text : valueOf(text))),
   };
 }

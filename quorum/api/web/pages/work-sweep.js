@@ -21,7 +21,7 @@ function suggested({ setting, type, choices }, value) {
 }
 
 export function sweepCard(draft) {
-  const { form: { options, featured, problems, swept }, vary } = draft;
+  const { form: { options, featured, problems, swept, measures }, vary, fields } = draft;
   const [labels, varied] = [labelsIn(draft), variedIn(draft)];
   const main = featured.flatMap((id) => options.settings.filter(({ setting }) => setting === id));
   const offered = [...new Set([...chosenRule(draft).parameters, ...main, ...options.settings])]
@@ -44,6 +44,16 @@ export function sweepCard(draft) {
   const choices = [["", "a setting…"], ...offered.map(({ setting }) => [setting, labels.get(setting)])];
   return card(["Sweep", h("div", { key: varied.join() }, select("Vary", choices, "", add))],
     varied.map(values),
+    varied.length > 0 && h("div.entries",
+      entry({
+        id: "rank_by", label: "Rank by", value: fields.rank_by || "total_return_pct", choices: Object.keys(measures),
+        spell: (measure) => measures[measure], onset: (measure) => (fields.rank_by = measure),
+      }),
+      entry({
+        id: "constraints", label: "The best must meet", value: fields.constraints ?? "",
+        placeholder: "max_drawdown_pct < 10, trades >= 30", onset: (text) => (fields.constraints = text),
+      }),
+    ),
     sentence && !wrong && alarm(prose(sentence)),
     caption(varied.length
       ? [swept > 0 && h("b", `That makes ${format.plural(swept, "run")}. `), "Write values such as 5, 10, 20, or a range such as 5 to 50 by 5."]

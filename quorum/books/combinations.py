@@ -6,7 +6,6 @@ from typing import Any
 
 import numpy as np
 
-from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.parse import Scalar
@@ -22,11 +21,13 @@ Build = Callable[[dict[str, Any]], Book]
 def check_comparable(varied: Iterable[str]) -> None:
     """Raise BookError if a sweep would vary a setting that changes how runs are measured. `varied` has their paths."""
     for path in varied:
+        if path == "archive":
+            raise BookError("archive cannot be varied; list one book for each archive in a matrix")
         if path in MEASURING:
             raise BookError(f"{path} cannot be varied, because it changes how runs are measured; set it in the book")
 
 
-def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
+def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[dict[str, Scalar]]:
     """Return all combinations of values; the last path varies fastest.
 
     Raises BookError if there are too many, or if their runs could not be compared.

@@ -29,11 +29,19 @@ class RowReplay(NamedTuple):
 
     @classmethod
     def of(
-        cls, sweep: Path, rank: int, out: Path, archive: Path | str | None = None, allow: Collection[str] = ()
+        cls,
+        sweep: Path,
+        rank: int,
+        out: Path,
+        archive: Path | str | None = None,
+        allow: Collection[str] = (),
+        *,
+        reads_data: bool = True,
     ) -> RowReplay:
         """Read row `rank` of the sweep in a folder; 1 is the best. `archive` replaces the sweep's own.
 
-        `allow` has codes to confirm, about which an earlier release did not ask.
+        `allow` has codes to confirm, about which an earlier release did not ask. Unless it `reads_data`, the
+        archive is not opened, and so not compared with what the sweep has read.
 
         Raises QuorumError if there is no such row, if it has failed, or if its data or its code cannot be used.
         """
@@ -47,7 +55,7 @@ class RowReplay(NamedTuple):
             next(iter(local_places(each, sweep)), None) for each in (inputs.archive, inputs.verdicts, inputs.cassette)
         )
         read = swept.read_by(rank)
-        if own and read and not archive:
+        if own and read and reads_data and not archive:
             stored = StoredData(read.archive, read.covered)
             own = own_archive(sweep, book, inputs, stored, f"quorum replay SWEEP --row {rank}")
         if not (archive := archive or own):

@@ -18,7 +18,7 @@ MAX_STEM = 44
 
 def row_plan(sweep: Path, rank: int, workspace: Workspace) -> JobPlan | Path:
     """Return the folder of the run that equals a row, or else the job that writes it. Raises QuorumError."""
-    replay = RowReplay.of(sweep, rank, Path())
+    replay = RowReplay.of(sweep, rank, Path(), reads_data=False)  # the job does, once the places are checked
     root = workspace.root
     inputs = replay.settings
     documents = replay.book.documents

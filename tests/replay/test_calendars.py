@@ -70,10 +70,11 @@ def fills_of(book: Path) -> list[tuple[str, float]]:
         ("24/7", JULY_HOURS[:3], 103.5),
         ("XNYS", JULY_HOURS[:3], 103.5),
         ("XNYS", JULY_HOURS[5:8], 104),
-        ("24/7", [*JULY_HOURS[:2], JULY_HOURS[3]], 104),
-        ("", JULY_HOURS[:3], 104),
+        ("24/7", [*JULY_HOURS[:2], JULY_HOURS[3]], 103.5),
+        ("", JULY_HOURS[:3], 103.5),
+        ("", JULY_HOURS[5:8], 104),
     ],
-    ids=["never closes", "in a session", "overnight", "a missing bar", "unknown hours"],
+    ids=["never closes", "in a session", "overnight", "a missing bar", "adjoining bars", "unknown hours"],
 )
 def test_a_resting_order_gains_from_a_gap_only_if_trading_may_have_paused(
     tmp_path: Path, wants: str, calendar: str, hours: list[str], price: float

@@ -33,7 +33,9 @@ def compared(seed: int, folder: Path, *, with_atrs: bool = False) -> Counter[str
         for name in (metric.name for metric in ACTIVITY_METRICS):
             # The engine waits for some seconds before it repeats a canceled entry.
             share = 5e-3 if name in ("average_holding_s", "time_in_market_pct", "gross_exposure_pct") else 5e-4
-            assert screened.metrics[name] == pytest.approx(proved.metrics[name], rel=share, abs=1e-3), (seed, name)
+            expected = proved.metrics[name]
+            near = None if expected is None else pytest.approx(expected, rel=share, abs=1e-3)
+            assert screened.metrics[name] == near, (seed, name)
         assert screened.swings == pytest.approx(proved.swings, abs=1e-5), seed
         equity = [np.cumprod(1 + np.array(each.returns)) for each in (screened, proved)]
         np.testing.assert_allclose(equity[0], equity[1], rtol=1e-5, err_msg=f"seed {seed}")

@@ -8,8 +8,6 @@ import msgspec
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_S
 
-SEPARATORS = ",;\t|"
-"""Characters that may separate the columns of a CSV file."""
 EXAMPLE_CHARS = 160
 
 

@@ -19,6 +19,7 @@ from quorum.schemas.book.book import Source
 from quorum.schemas.book.settings import VARIABLE_NAME, Variable
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
+from quorum.schemas.zones import zone_of
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 BackfillSeconds = Annotated[float, Meta(ge=0, le=1e9)]
@@ -187,7 +188,7 @@ class FilesFeed(FeedSettings, frozen=True, kw_only=True, tag="files"):
     publish: Literal["tweets", "news"] = "news"
     """Whether the lines are tweets or news."""
     keys: dict[Name, Words] = {}
-    """Words by event key, as in other text feeds. If empty, `key` or a column of the file gives each row's key."""
+    """Words by event key, as in other text feeds. If empty, `key` gives each row's key, or else the file does."""
     key: Annotated[str, Meta(max_length=MAX_NAME_CHARS)] = ""
     """Event key of every row."""
     source: Annotated[str, Meta(max_length=MAX_NAME_CHARS)] = ""
@@ -196,6 +197,10 @@ class FilesFeed(FeedSettings, frozen=True, kw_only=True, tag="files"):
     """Our column names to the file's, as in `--map` of an import."""
     tz: str = ""
     """Time zone of the times that state none, as in `--tz` of an import."""
+    time_format: str = ""
+    """Format of unusual or ambiguous times, as in `--time-format` of an import."""
+    encoding: str = ""
+    """Character encoding, as in `--encoding` of an import."""
     polling: bool = False
     """Poll for changes instead of waiting for notifications, which network file systems do not send."""
 
@@ -228,13 +233,16 @@ class WebhookFeed(FeedSettings, frozen=True, kw_only=True, tag="webhook"):
     """
     source: Annotated[str, Meta(max_length=MAX_NAME_CHARS)] = ""
     """Publisher of texts that name none."""
+    tz: str = ""
+    """Time zone of a `published_at` that states none, such as `UTC`. If empty, it is New York's, as in a file."""
     tolerance_s: Annotated[float, Meta(gt=0, le=3_600)] = 300.0
     """Maximum difference between the sender's clock and ours, in seconds."""
     max_body_bytes: Annotated[int, Meta(ge=1_000, le=10_000_000)] = 1_000_000
     """Size of the largest request that is accepted."""
 
     def __post_init__(self) -> None:
-        """Reject event types without keys, and keys without event types."""
+        """Reject event types without keys, keys without event types, and an unknown zone."""
+        zone_of(self.tz or "UTC")
         texts = bool({"news", "tweets"} & {*self.publish})
         prices = bool({"trades", "quotes", "bars"} & {*self.publish})
         if texts != bool(self.keys):

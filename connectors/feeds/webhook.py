@@ -16,10 +16,11 @@ from quorum.connectors.bounded_http_server import REQUEST_S, body_of, serving
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink, Stream
 from quorum.connectors.feeds.settings import WebhookFeed
-from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, text_event
+from quorum.connectors.feeds.texts import TextEvent, TextPublisher, text_event
 from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import secret_in
 from quorum.connectors.text_cleaning import address_id, content_id
+from quorum.connectors.text_times import text_known_at
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS, check
@@ -47,7 +48,7 @@ class _Posted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     id: str = ""
     key: str = ""
     published_at: str = ""
-    """ISO 8601 time."""
+    """ISO 8601 date or time."""
 
 
 class _Head(msgspec.Struct, frozen=True):
@@ -226,7 +227,7 @@ class WebhookServer:
         return event
 
     def _text(self, posted: _Posted, sink: Sink) -> TextEvent:
-        published_at = iso_ns(posted.published_at) if posted.published_at else None
+        published_at = text_known_at(posted.published_at, self._settings.tz) if posted.published_at else None
         if posted.published_at and published_at is None:
             raise _Refusal(422, "published_at is not a valid time; write it as 2024-01-02T10:00:00Z")
         source = posted.source or posted.author or self._settings.source or self.name

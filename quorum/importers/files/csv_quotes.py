@@ -14,7 +14,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_QUOTED = rb'"[^"]*+(?:""[^"]*+)*+"'
+_OPENED = rb'"[^"]*+(?:""[^"]*+)*+'
+_QUOTED = _OPENED + b'"'
 _TIME = re.compile(r"\d:\d\d|\d\W\w{1,9}\W\d|\d{8}|\w,? (19|20)\d\d\b|\d年".encode())
 _LONGEST_TIME = 45
 SAMPLE_LINES = 10
@@ -33,8 +34,11 @@ class Mended(NamedTuple):
     """The lines with a quotation mark that encloses no cell, as they were, by index."""
 
 
-def mended(body: bytes, separator: str, width: int) -> Mended:
-    """Split the data of a CSV file with `width` columns into lines that a strict parser reads correctly."""
+def mended(body: bytes, separator: str, width: int, *, is_growing: bool = False) -> Mended:
+    """Split the data of a CSV file with `width` columns into lines that a strict parser reads correctly.
+
+    If the file `is_growing`, the lines end before a last row whose quoted cell may yet be closed.
+    """
     lines = body.splitlines()
     dialect = _Dialect(separator, width)
     irregular = dialect.irregular(lines) if b'"' in body else []
@@ -46,6 +50,9 @@ def mended(body: bytes, separator: str, width: int) -> Mended:
     for index in irregular:
         if not (line := lines[index]):  # it has continued a row
             continue
+        is_open = is_growing and dialect.open_row.match(body, starts[index])
+        if is_open and not dialect.are_rows(lines[index:], usual):
+            return Mended(lines[:index], continued, stray)
         row = dialect.row.match(body, starts[index])
         if row and not dialect.are_rows(parts := row[0].splitlines(), usual):
             lines[index : index + len(parts)] = [dialect.joined(dialect.cells(row[0])), *[b""] * (len(parts) - 1)]
@@ -69,6 +76,7 @@ class _Dialect:
         quoted = padding + _QUOTED + padding
         cell = rb'(?:%s|(?!%s")[^%s\r\n]*+)' % (quoted, padding, end)
         self.row = re.compile(rb"%s(?:%s%s){%d}(?![^\r\n])" % (cell, end, cell, width - 1))
+        self.open_row = re.compile(rb"(?:%s%s){0,%d}%s%s\Z" % (cell, end, width - 1, padding, _OPENED))
         self._cell = re.compile(rb"(%s|[^%s]*+)%s" % (quoted, end, end))
 
     def irregular(self, lines: list[bytes]) -> list[int]:

@@ -166,5 +166,7 @@ def _drop(unfit: dict[int, pa_csv.InvalidRow], stray: dict[int, str], table: pa.
         else:
             raise ArchiveError(
                 f"the header has {table.num_columns} fields, but line {number} has {row.actual_columns}"
-                f" ({printable(row.text)}), and no other row fits; give the header one name for each field"
+                f" ({printable(row.text)}), and no other row fits; give the header one name for each field",
+                code="no_row_fits",
+                problem=f"expected {table.num_columns} fields, as in the header",
             )

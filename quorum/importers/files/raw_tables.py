@@ -27,7 +27,7 @@ from quorum.connectors.external_data import try_decode
 from quorum.connectors.extras import missing_package
 from quorum.files.size_limits import check_unpacked, lines, unzipped
 from quorum.importers.files.column_names import SYNONYMS, ZONES, plain
-from quorum.importers.files.csv_layout import SAMPLE_BYTES, layout_of
+from quorum.importers.files.csv_layout import SAMPLE_BYTES, Layout, layout_of
 from quorum.importers.files.csv_rows import PLACEHOLDERS, REMARKS, read_rows
 from quorum.importers.files.encodings import as_utf8
 from quorum.importers.files.text_layouts import json_texts, names_texts
@@ -117,9 +117,16 @@ def read_table(data: bytes | Sheet, path: Path, report: ImportReport, encoding: 
         report.format = "DBN"
         return with_positions(_csv(_from_dbn(data), report.sibling("")).drop_columns(ROW))
     data = as_utf8(data, encoding, report)
-    is_json = re.match(rb"\s*(\{|\[\s*[\[\]{\d\"])", data) or path.suffix in (".jsonl", ".ndjson")
-    report.format = "JSON" if is_json else "CSV"
-    return _json(data, path, report) if is_json else _csv(data, report)
+    if is_json(data, path):
+        report.format = "JSON"
+        return _json(data, path, report)
+    report.format = "CSV"
+    return _csv(data, report)
+
+
+def is_json(data: bytes, path: Path) -> bool:
+    """Return whether a text file with this start is JSON or JSON lines, and not CSV."""
+    return bool(re.match(rb"\s*(\{|\[\s*[\[\]{\d\"])", data)) or path.suffix in (".jsonl", ".ndjson")
 
 
 def with_positions(table: pa.Table) -> pa.Table:
@@ -184,10 +191,11 @@ def _from_dbn(data: bytes) -> bytes:
 
 
 def _csv(data: bytes, report: ImportReport) -> pa.Table:
+    return NO_ROWS if not data or data.isspace() else csv_table(data, layout_of(data), report)
+
+
+def csv_table(data: bytes, layout: Layout, report: ImportReport) -> pa.Table:
     """Read every column as text. The mapping decides later which are numbers and times."""
-    if not data or data.isspace():
-        return NO_ROWS
-    layout = layout_of(data)
     report.separator = layout.separator
     table, lines_ = read_rows(data, layout._replace(names=_distinct(layout.names)), report)
     return table.append_column(ROW, pa.array(lines_))
@@ -232,13 +240,23 @@ def _json(data: bytes, path: Path, report: ImportReport) -> pa.Table:
     """Read JSON lines, or the rows in one JSON value."""
     data = data if b"\n" in data else data.replace(b"\r", b"\n")
     value = _decode(data)
-    has_texts = names_texts(data[:SAMPLE_BYTES])
     whole = _rows_in(value)
-    if has_texts and isinstance(value, dict):
+    if isinstance(value, dict) and names_texts(data[:SAMPLE_BYTES]):
         texts = json_texts(value)
         enough = min(2, len(whole)) if whole else 1
         if len(texts) >= enough:
             whole = texts
+    table = _json_rows(data, whole, path, report)
+    return table.replace_schema_metadata({REMARKS: "\n".join(_details(value)) if whole and whole != [value] else ""})
+
+
+def json_lines_table(data: bytes, path: Path, report: ImportReport) -> pa.Table:
+    """Read JSON lines, even if there is only one."""
+    return _json_rows(data, None, path, report)
+
+
+def _json_rows(data: bytes, whole: list[Any] | None, path: Path, report: ImportReport) -> pa.Table:
+    """Read the rows that were found in the `whole` of a file's `data`, or else its lines."""
     records: dict[int, dict[str, Any]] = {}
     for row, each in enumerate(lines(io.BytesIO(data), path) if whole is None else whole, 1):
         record = _decode(each) if whole is None else each
@@ -249,15 +267,13 @@ def _json(data: bytes, path: Path, report: ImportReport) -> pa.Table:
         elif each and each.strip():
             report.drop("not valid JSON", 1, f"row {row}: {each.decode('utf-8', 'replace')}")
     if not records and report.dropped:
-        raise ArchiveError("is neither JSON lines nor one JSON array")
+        raise ArchiveError("is neither JSON lines nor one JSON array", code="no_row_fits", problem=min(report.dropped))
     if data.count(b"{") + data.count(b"[") > len(records) + 1:  # most files are flat
         _check_depth(list(records.values()))
-    if has_texts:  # a row may be a page of texts
+    if names_texts(data[:SAMPLE_BYTES]):  # a row may be a page of texts
         found = [(row, text) for row, record in records.items() for text in json_texts(record) or [record]]
-        table = record_table([text for _, text in found], [row for row, _ in found])
-    else:
-        table = record_table(list(records.values()), list(records))
-    return table.replace_schema_metadata({REMARKS: "\n".join(_details(value)) if whole and whole != [value] else ""})
+        return record_table([text for _, text in found], [row for row, _ in found])
+    return record_table(list(records.values()), list(records))
 
 
 def _details(value: object, depth: int = 2) -> Iterator[str]:

@@ -20,7 +20,7 @@ from quorum.importers.files.symbols import of_symbol
 from quorum.importers.files.text_columns import SPARE_TEXT, Named, are_blank, flattened, is_from_reddit, text_columns
 from quorum.importers.files.text_keys import key_of, with_keys
 from quorum.importers.files.text_times import TWEET_ADDRESS, with_publication_times
-from quorum.importers.files.texts import AUTHOR_AND_CONTENT, text_batch
+from quorum.importers.files.texts import AUTHOR_AND_CONTENT, FirstKey, text_batch
 
 UNKNOWN_SOURCE = "unknown"
 MAX_UNTITLED = 0.01
@@ -35,8 +35,8 @@ _PLACE = "#place"
 _SITE = r"^https?://(?:www\.)?(?P<author>[^/?#@]+)(?:[/?#]|$)"
 
 
-def read_texts(table: pa.Table, batch: ImportBatch) -> ImportBatch:
-    """Fill the batch with the texts of a table. Raises ArchiveError."""
+def read_texts(table: pa.Table, batch: ImportBatch, first_key: FirstKey | None = None) -> ImportBatch:
+    """Fill the batch with the texts of a table. `first_key` is as for `text_batch`. Raises ArchiveError."""
     batch.settings = replace(batch.settings, symbol=",".join(map(key_of, batch.settings.symbol.split(","))))
     table = flattened(table)
     named = text_columns(table, batch)
@@ -52,7 +52,7 @@ def read_texts(table: pa.Table, batch: ImportBatch) -> ImportBatch:
     picked[_PLACE] = pa.chunked_array([range(len(table))], pa.int64())
     picked = of_symbol(with_keys(picked, batch), batch)
     batch.report.copies = len(picked[_PLACE]) - len(pc.unique(picked[_PLACE]))
-    return text_batch(_without_undated(picked, table, named.get("ts") or named["url"], batch), batch)
+    return text_batch(_without_undated(picked, table, named.get("ts") or named["url"], batch), batch, first_key)
 
 
 def _without_undated(picked: Picked, table: pa.Table, name: str, batch: ImportBatch) -> Picked:

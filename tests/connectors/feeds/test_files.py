@@ -3,23 +3,24 @@
 import asyncio
 import json
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
+from quorum.archive.import_report import NO_TEXT
 from quorum.connectors.feeds.settings import FilesFeed
-from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, parse_row
+from quorum.connectors.feeds.tail import FileTail
 from quorum.connectors.text_cleaning import content_id
+from quorum.files.size_limits import MAX_LINE_BYTES
 from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.streams.workers.feeds import file_feed
+from tests.support.error_codes import raises_code
 from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.connectors.feeds.recorded_texts import START_NS
 from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
@@ -122,7 +123,7 @@ def test_csv_tweets_are_emitted_under_their_symbol(tmp_path: Path) -> None:
     path.write_bytes(
         b"\xef\xbb\xbfcreated_at;tweet_id;symbol;user;tweet;followers\r\n"
         b'2024-01-02 10:00:00;9;BTC;ann;"up; or\r\n""down""";12\r\n'
-        b"2024-01-02 10:00:01;9;ETH;ann;again;12\r\n"
+        b"2024-01-02 10:00:00;9;ETH;ann;"up; or\r\n""down""";12\r\n"
     )
     events = followed(path, count=2, publish="tweets", key="", source="", tz="UTC").events
     assert [(event.id, event.key, event.author, event.followers) for event in events] == [
@@ -195,11 +196,11 @@ def test_a_rewrite_between_two_blocks_is_not_mistaken_for_growth(tmp_path: Path)
     path.write_bytes(lines(row("c", 3)))
     tail = FileTail(path)
     blocks = tail.blocks()
-    assert len(next(blocks)) == 1
+    assert next(blocks) == path.read_bytes()
     path.write_bytes(lines(row("a", 1), row("b", 2), row("d", 4)))
     assert list(blocks) == []
     assert tail.is_rewritten()
-    assert [len(block) for block in tail.blocks()] == [3]
+    assert list(tail.blocks()) == [path.read_bytes()]
     tail.close()
 
 
@@ -248,12 +249,11 @@ def test_follows_new_files_in_a_folder_and_ignores_other_types(tmp_path: Path) -
         (b"7", "not a JSON object"),
         (b"\xff\xfe", "not valid JSON"),
         (b"[" * 5_000, "not valid JSON"),
-        (b'{"title": "t"}', "ts is missing or cannot be read"),
-        (b'{"ts": 1704189600}', "title is missing or cannot be read"),
-        (b'{"ts": "soon", "title": "t"}', "missing or cannot be read"),
-        (b'{"ts": 1704189600, "title": null}', "title is missing"),
-        (b'{"ts": 1704189600, "title": {"a": 1}}', "title is missing or cannot be read"),
-        (b'{"ts": true, "title": "t"}', "ts is missing or cannot be read"),
+        (b'{"title": "t"}', "ts is empty"),
+        (b'{"ts": 1704189600}', NO_TEXT),
+        (b'{"ts": "soon", "title": "t"}', "'soon' cannot be read"),
+        (b'{"ts": 1704189600, "title": null}', NO_TEXT),
+        (b'{"ts": true, "title": "t"}', "cannot be read"),
     ],
 )
 def test_an_invalid_line_is_reported_with_its_file_and_line_number(tmp_path: Path, bad: bytes, why: str) -> None:
@@ -269,32 +269,75 @@ def test_an_invalid_line_is_reported_with_its_file_and_line_number(tmp_path: Pat
 
 def test_invalid_csv_rows_are_reported_and_skipped(tmp_path: Path) -> None:
     path = tmp_path / "news.csv"
-    path.write_bytes(b'ts,title\n2024-01-02,a\n2024-01-02\n2024-01-02,"b"c\n2024-01-02,\xff\n2024-01-02,d\n')
+    path.write_bytes(b'ts,title\n2024-01-02,a\n2024-01-02\n2024-01-02,b,c\nsoon,e\n2024-01-02,d\n')
     sink = followed(path, count=2)
     assert titles(sink) == ["a", "d"]
-    assert [reason.partition(": ")[2] for reason, _ in sink.refused] == [
-        "expected 2 fields, as in the header",
-        "not a valid CSV row",
-        "not valid UTF-8",
+    assert [(reason.partition(": ")[0], row) for reason, row in sink.refused] == [
+        (f"{path}:3", "2024-01-02"),
+        (f"{path}:4", "2024-01-02,b,c"),
+        (f"{path}:5", "soon,e"),
     ]
+
+
+def test_a_comment_and_an_inch_mark_cost_no_row(tmp_path: Path) -> None:
+    path = tmp_path / "news.csv"
+    path.write_bytes(b"# collected by hand, daily\n")
+
+    def write_on() -> int:
+        append(path, b'ts,title\n2024-01-02T10:00Z,A 32" screen\n2024-01-02T10:01Z,b\n')
+        return 2
+
+    sink = followed(path, write_on)
+    assert (titles(sink), sink.refused) == (['A 32" screen', "b"], [])
+
+
+def test_a_last_row_with_an_open_quote_is_published_after_a_pause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(file_feed, "OPEN_QUOTE_S", 0.0)
+    path = tmp_path / "news.csv"
+    path.write_bytes(b'ts,title\n2024-01-02T10:00Z,a\n2024-01-02T10:01Z,"Buy now\n')
+    assert titles(followed(path, count=2)) == ["a", '"Buy now']
+
+
+def test_rows_are_read_after_their_writer_has_changed_its_format(tmp_path: Path) -> None:
+    path = tmp_path / "news.jsonl"
+    path.write_bytes(lines(*(row("a", second) for second in range(30))))
+
+    def write_on() -> int:
+        append(path, lines({"published": "2024-01-02T10:00:00Z", "headline": "b"}))
+        return 31
+
+    assert titles(followed(path, lambda: 30, write_on))[-1] == "b"
+
+
+def test_the_order_of_day_and_month_is_remembered_or_stated(tmp_path: Path) -> None:
+    path = tmp_path / "news.csv"
+    path.write_bytes(b"ts,title\n")
+    append(path, b"02/03/2024 10:00,b\n")
+    (stated,) = followed(path, count=1, tz="UTC", time_format="%d/%m/%Y %H:%M").events
+    path.write_bytes(b"ts,title\n28/02/2024 10:00,a\n")
+
+    def write_on() -> int:
+        append(path, b"02/03/2024 10:00,b\n")
+        return 2
+
+    _, remembered = followed(path, lambda: 1, write_on, tz="UTC").events
+    assert stated.occurred_at == remembered.occurred_at == 1_709_373_600 * NS_PER_S
+
+
+@pytest.mark.parametrize("setting", [{"tz": "Mars/Olympus"}, {"encoding": "runes"}, {"encoding": "hex"}])
+def test_a_setting_with_which_no_row_could_be_read_is_refused_at_the_start(setting: dict[str, str]) -> None:
+    with raises_code(FeedError, "wrong_setting"):
+        Files("files", FilesFeed(path="news.csv", **NEWS, **setting))
 
 
 def test_an_overlong_line_is_reported_and_skipped(tmp_path: Path) -> None:
     path = tmp_path / "news.jsonl"
-    path.write_bytes(lines(row("a"), row("x" * 3 * MAX_LINE_BYTES), row("b", 1)))
+    path.write_bytes(lines(row("a"), row("x" * (MAX_LINE_BYTES + 2_000_000)), row("b", 1)))
     sink = followed(path, count=2)
     assert titles(sink) == ["a", "b"]
-    assert [reason.partition(": ")[2] for reason, _ in sink.refused] == ["the line is longer than 1,000,000 bytes"]
-
-
-def test_an_unclosed_quote_does_not_swallow_the_rest_of_a_csv(tmp_path: Path) -> None:
-    path = tmp_path / "news.csv"
-    path.write_bytes(b'ts,title\n2024-01-02,"a\n' + b"2024-01-02,b\n" * 90_000)
-    tail = FileTail(path)
-    found = [line for block in tail.blocks() for line in block]
-    tail.close()
-    assert found[1][1] == b'2024-01-02,"a'
-    assert len(found) == 90_002
+    assert [reason.partition(": ")[0] for reason, _ in sink.refused] == [f"{path}:2"]
 
 
 def test_a_missing_file_is_an_error(tmp_path: Path) -> None:
@@ -322,27 +365,6 @@ def test_rejects_a_folder_with_too_many_files(tmp_path: Path) -> None:
         (tmp_path / f"{n}.csv").touch()
     error = asyncio.run(failure(Files("files", FilesFeed(path=str(tmp_path), **NEWS))))
     assert "contains 501 files, but at most 500 are followed" in str(error)
-
-
-@given(st.lists(st.integers(1, 60), max_size=30), st.booleans())
-def test_rows_are_read_once_however_the_file_grows(steps: list[int], is_csv: bool) -> None:
-    """Bytes arrive in chunks of any size, which may split characters and line ends."""
-    texts = [f'Zür"ich, {n}\r\n☃' for n in range(9)]
-    quoted = "".join('"{}"\r\n'.format(each.replace('"', '""')) for each in texts)
-    data = f"title\r\n{quoted}".encode() if is_csv else lines(*({"title": each} for each in texts))
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / ("n.csv" if is_csv else "n.jsonl")
-        path.touch()
-        tail = FileTail(path)
-        found = []
-        at = 0
-        for step in [*steps, len(data)]:
-            append(path, data[at : at + step])
-            at += step
-            for block in tail.blocks():
-                found += [parse_row(tail, text) for _, text in block if text is not None]
-        tail.close()
-    assert [record["title"] for record in found if record is not None] == texts
 
 
 def test_rejects_settings_with_both_keys_and_key() -> None:

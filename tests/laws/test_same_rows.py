@@ -1,0 +1,180 @@
+"""Law: the same rows give the same events and orders as a frame, an imported file, a lake, a followed file or a post.
+
+One difference is intended: a live book knows a text when it arrives, and an import has to go by the text's time.
+"""
+
+import csv
+import json
+from datetime import UTC, datetime, timedelta, timezone
+from itertools import pairwise
+from pathlib import Path
+from random import Random
+
+import pytest
+
+import quorum
+from quorum.runs.replay_inputs import Replayed
+from quorum.schemas.codec import encode
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.texts import NewsPublished
+from tests.support.cli.commands import quorum as command
+from tests.support.importers.files.files import rows as stored_rows
+from tests.support.laws.drawn import SERIES, book_of, market_of, outcome_of, write_archive, write_files
+from tests.support.laws.same_rows import SAVINGS, Clock, contents, events_in, followed, posted, write_lake
+from tests.support.system.bugs import Bug, planted
+from tests.support.tiers import sized
+
+pytestmark = [pytest.mark.filterwarnings("ignore::quorum.CaveatWarning"), pytest.mark.unaudited]
+
+BUGS = {
+    "feed-ends-a-row-within-quotes": Bug(
+        "", 0, "importers.files.csv_quotes", "is_open = is_growing and", "is_open = False and"
+    ),
+    "feed-reads-the-titles": Bug(
+        "", 0, "importers.files.growing_rows", "max(head_lines + 1 - self._next_line, 0)", "int(self._next_line == 1)"
+    ),
+    "webhook-takes-utc": Bug("", 0, "connectors.feeds.webhook", "at, self._settings.tz)", 'at, "UTC")'),
+    "frames-lose-a-cent": Bug("", 0, "research.frames.bars", "TODO", "TODO"),
+}
+
+# Texts
+
+TITLES = (
+    "Miners sell more coins as fees fall",
+    'A shop sells a 27" screen for coins',
+    'The chief says "buy", and then "hold"',
+    '"Sell everything, says a trader',
+    "Zürich börse öffnet höher für Käufer",
+    "Profits rise; costs fall, and shares jump",
+    "A first line of the story\nand a second line, after it",
+    "Up 5% in 2024: what's next for #crypto",
+    "R&D spending at AT&T is up",
+)
+TIME_STYLES = {
+    "utc": lambda at: f"{at:%Y-%m-%dT%H:%M:%S}Z",
+    "offset": lambda at: at.astimezone(timezone(timedelta(hours=9))).isoformat(),
+    "no-zone": lambda at: f"{at:%Y-%m-%d %H:%M:%S}",
+    "date": lambda at: f"{at:%Y-%m-%d}",
+    "unix": lambda at: str(int(at.timestamp())),
+    "german": lambda at: f"{at:%d.%m.%Y %H:%M}",
+}
+ISO_STYLES = ("utc", "offset", "no-zone", "date")
+TEXT_FIELDS = ("occurred_at", "id", "key", "source", "title", "text", "url")
+
+
+def drawn_texts(random: Random, style: str) -> list[list[str]]:
+    """Draw the cells of a file of headlines, over a night in which New York's clocks change."""
+    at = random.choice((datetime(2023, 3, 11, 20, tzinfo=UTC), datetime(2023, 11, 4, 20, tzinfo=UTC)))
+    cells = [["published_at", "title", "source", "url"]]
+    for number, title in enumerate(random.sample(TITLES, len(TITLES))):
+        at += timedelta(minutes=random.randint(20, 160))
+        url = random.choice(("", f"https://example.org/{number}"))
+        cells.append([TIME_STYLES[style](at), title, random.choice(("wire", "paper")), url])
+    return cells
+
+
+def comparable(texts):
+    return sorted(tuple(text[name] for name in TEXT_FIELDS) for text in texts)
+
+
+def imported_texts(data: bytes, folder: Path, zone: str):
+    folder.mkdir()
+    (folder / "news.csv").write_bytes(data)
+    options = ["--key", "BTC", "--into", folder / "archive", *(["--tz", zone] if zone else [])]
+    result = command("import", "news", folder / "news.csv", *options)
+    assert result.code == 0, result
+    return comparable(stored_rows(folder / "archive", "news"))
+
+
+def check_texts(seed: int, saving: str, style: str, folder: Path):
+    random = Random(seed)
+    cells = drawn_texts(random, style)
+    zone = random.choice(("", "Europe/Berlin")) if style in ("no-zone", "date", "german") else ""
+    expected = imported_texts(SAVINGS["plain"](cells), folder / "plain", zone)
+    assert len(expected) == len(TITLES)
+
+    data = SAVINGS[saving](cells)
+    assert imported_texts(data, folder / "saved", zone) == expected
+
+    # The writer may stop anywhere, also within a character. It always stops at the line break within a title.
+    cuts = {0, len(data), *random.sample(range(len(data)), 8), *(n + 1 for n, byte in enumerate(data) if byte == 10)}
+    pieces = [data[start:end] for start, end in pairwise(sorted(cuts))]
+    feed = followed(folder / "news.csv", pieces, Clock(), key="BTC", tz=zone)
+    assert (comparable(contents(feed.events)), feed.refused) == (expected, [])
+
+    if style in ISO_STYLES:
+        bodies = [json.dumps(dict(zip(cells[0], row, strict=True), key="BTC")).encode() for row in cells[1:]]
+        webhook = posted(bodies, Clock(), keys={"BTC": ("bitcoin",)}, tz=zone)
+        assert comparable(contents(webhook.events)) == expected
+
+
+@pytest.mark.parametrize("seed", range(sized(len(SAVINGS), nightly=20 * len(SAVINGS))))
+def test_texts_are_the_same_imported_followed_or_posted(seed, tmp_path):
+    saving = [*SAVINGS][seed % len(SAVINGS)]
+    style = [*TIME_STYLES][(seed + seed // 18) % len(TIME_STYLES)]
+    check_texts(seed, saving, style, tmp_path)
+
+
+@pytest.mark.parametrize("bug", [name for name in BUGS if not name.startswith("frames")])
+def test_finds_a_way_that_reads_texts_otherwise(bug, tmp_path):
+    with planted(bug, BUGS), pytest.raises(AssertionError):
+        check_texts(0, "commented", "no-zone", tmp_path)
+
+
+# Markets and orders
+
+
+def saved_archive(market, saving: str, folder: Path) -> Path:
+    """Import a market's files after a program has opened and saved them."""
+    for kind, path, *options in write_files(market, folder / "files"):
+        with path.open(newline="") as file:
+            cells = list(csv.reader(file))
+        path.write_bytes(SAVINGS[saving](cells))
+        result = command("import", kind, path, *options, "--into", folder / "archive", "--yes")
+        assert result.code == 0, result
+    return folder / "archive"
+
+
+def recorded_lake(market, events, folder: Path) -> Path:
+    """Return the lake of a live book that got each bar from a webhook, and each text from a file, when it was known."""
+    clock = Clock()
+    bars = [event for event in events if isinstance(event, BarClosed)]
+    received = posted(map(encode, bars), clock, publish=("bars",), instruments=tuple(market.ids)).events
+
+    def lines():
+        header, *rows = (folder / "archive-files" / "news.csv").read_bytes().splitlines(keepends=True)
+        yield header
+        texts = [event for event in events if isinstance(event, NewsPublished)]
+        for row, text in zip(rows, texts, strict=True):
+            clock.now = text.observed_at
+            yield row
+
+    if market.texts is not None:
+        received += followed(folder / "news.csv", lines(), clock).events
+    others = [event for event in events if not isinstance(event, BarClosed | NewsPublished)]
+    return write_lake([*received, *others], folder / "lake")
+
+
+def check_market(seed: int, folder: Path):
+    market = market_of(seed)
+    book = book_of(market)
+    archive = write_archive(market, folder / "archive")
+    run = quorum.backtest(book, archive=archive, report=False)
+    events = events_in(archive, run.book)
+    expected = contents(events), outcome_of(run)
+
+    saving = [*SAVINGS][1 + seed % (len(SAVINGS) - 1)]
+    for other in saved_archive(market, saving, folder / "saved"), recorded_lake(market, events, folder):
+        assert contents(events_in(other, run.book)) == expected[0], other
+        assert outcome_of(quorum.backtest(book, archive=other, report=False)) == expected[1], other
+
+    if market.texts is None:  # a frame has none
+        series = None if market.series is None else {SERIES: market.series}
+        framed = quorum.backtest(book, bars=market.bars, series=series)
+        assert contents(events_in(Path(Replayed.read(framed.folder).archive), framed.book)) == expected[0]
+        assert outcome_of(framed) == expected[1]
+
+
+@pytest.mark.parametrize("seed", range(sized(6, nightly=120)))
+def test_a_market_trades_alike_from_a_frame_a_file_or_a_lake(seed, tmp_path):
+    check_market(seed, tmp_path)

@@ -60,6 +60,12 @@ def sign(secret: str, timestamp: str, body: bytes) -> str:
     return hmac.digest(secret.encode(), f"{timestamp}.".encode() + body, "sha256").hex()
 
 
+def _without_markup(text: str) -> str:
+    """Reduce HTML to its words. Any other text stays as it is, with its line breaks, as in a file."""
+    words = plain_text(text)
+    return text.strip() if words == " ".join(text.split()) else words
+
+
 class _Refusal(Exception):  # noqa: N818 - a response, not an internal error
     """The response to a refused request."""
 
@@ -231,8 +237,8 @@ class WebhookServer:
         if posted.published_at and published_at is None:
             raise _Refusal(422, "published_at is not a valid time; write it as 2024-01-02T10:00:00Z")
         source = posted.source or posted.author or self._settings.source or self.name
-        title = plain_text(posted.title)
-        text = plain_text(posted.text)
+        title = _without_markup(posted.title)
+        text = _without_markup(posted.text)
         if not title and not text:
             raise _Refusal(422, "title and text are both empty; set at least one")
         id_ = posted.id or (address_id(posted.url) if posted.url else content_id(source, published_at, title or text))

@@ -34,7 +34,7 @@ BUGS = {
         "", 0, "importers.files.growing_rows", "max(head_lines + 1 - self._next_line, 0)", "int(self._next_line == 1)"
     ),
     "webhook-takes-utc": Bug("", 0, "connectors.feeds.webhook", "at, self._settings.tz)", 'at, "UTC")'),
-    "frames-lose-a-cent": Bug("", 0, "research.frames.bars", "TODO", "TODO"),
+    "frames-double-a-currency": Bug("", 0, "importers.files.symbols", 'if "/" in symbol and', 'if not symbol and'),
 }
 
 # Texts
@@ -162,6 +162,10 @@ def check_market(seed: int, folder: Path):
     run = quorum.backtest(book, archive=archive, report=False)
     events = events_in(archive, run.book)
     expected = contents(events), outcome_of(run)
+
+    # A lake has the rows, but not what an import has found out about their instruments.
+    lots = [str(instrument.lot_size) for instrument in run.book.instruments]
+    book["instruments"] = [entry | {"lot_size": lot} for entry, lot in zip(book["instruments"], lots, strict=True)]
 
     saving = [*SAVINGS][1 + seed % (len(SAVINGS) - 1)]
     for other in saved_archive(market, saving, folder / "saved"), recorded_lake(market, events, folder):

@@ -70,13 +70,20 @@ def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.Dicti
     names = symbols.dictionary.to_pylist()
     if "symbol" not in picked and SYMBOL in pattern:
         batch.note("the symbol is taken from the file's name (--instrument)")
-    keys = [check_instrument(pattern.replace(SYMBOL, _written(name, split="/" not in pattern))) for name in names]
+    keys = [check_instrument(_filled_in(pattern, name)) for name in names]
     is_pair = any(currency_of(name) and not listing(name)[1] for name in names) or any(
         is_coin(key) or base_of(key) in NATIONAL for key in keys
     )
     if "symbol" not in picked:
         return pa.DictionaryArray.from_arrays(np.zeros(rows, np.int32), pa.array(keys, pa.string())), is_pair
     return pa.array(keys, pa.string()).dictionary_encode().take(symbols.indices), is_pair
+
+
+def _filled_in(pattern: str, symbol: str) -> str:
+    """Return the id of a symbol. A pair such as `BTC/USD` has its quote currency already."""
+    if "/" in symbol and currency_of(symbol):
+        pattern = re.sub(rf"{re.escape(SYMBOL)}/\w+", SYMBOL, pattern)
+    return pattern.replace(SYMBOL, _written(symbol, split="/" not in pattern))
 
 
 def _written(symbol: str, *, split: bool) -> str:

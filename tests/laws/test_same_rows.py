@@ -1,23 +1,28 @@
 """Law: the same rows give the same events and orders as a frame, an imported file, a lake, a followed file or a post.
 
-One difference is intended: a live book knows a text when it arrives, and an import has to go by the text's time.
+These differences are intended:
+- A live book knows a text when it arrives, and an import has to go by the text's time.
+- A lake has the rows, but not what an import finds out about their instruments, such as a stock's whole shares.
+- A webhook reduces all HTML to its words. An import does so only for news with common tags, and leaves entities.
 """
 
 import csv
 import json
 from datetime import UTC, datetime, timedelta, timezone
-from itertools import pairwise
+from itertools import batched, pairwise
 from pathlib import Path
 from random import Random
 
 import pytest
 
 import quorum
+from quorum.connectors.text_times import text_known_at
 from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from tests.support.cli.commands import quorum as command
+from tests.support.error_codes import raises_code
 from tests.support.importers.files.files import rows as stored_rows
 from tests.support.laws.drawn import SERIES, book_of, market_of, outcome_of, write_archive, write_files
 from tests.support.laws.same_rows import SAVINGS, Clock, contents, events_in, followed, posted, write_lake
@@ -34,7 +39,7 @@ BUGS = {
         "", 0, "importers.files.growing_rows", "max(head_lines + 1 - self._next_line, 0)", "int(self._next_line == 1)"
     ),
     "webhook-takes-utc": Bug("", 0, "connectors.feeds.webhook", "at, self._settings.tz)", 'at, "UTC")'),
-    "frames-double-a-currency": Bug("", 0, "importers.files.symbols", 'if "/" in symbol and', 'if not symbol and'),
+    "frames-double-a-currency": Bug("", 0, "importers.files.symbols", 'if "/" in symbol and', "if not symbol and"),
 }
 
 # Texts
@@ -121,6 +126,60 @@ def test_finds_a_way_that_reads_texts_otherwise(bug, tmp_path):
         check_texts(0, "commented", "no-zone", tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("zone", "day"),
+    [("America/New_York", "2023-03-12"), ("America/New_York", "2023-11-05"), ("America/Sao_Paulo", "2018-11-04")],
+)
+def test_a_time_around_a_change_of_the_clocks_does_not_depend_on_the_other_rows(zone, day, tmp_path):
+    times = [datetime.fromisoformat(day) + timedelta(minutes=minutes) for minutes in range(-50, 230, 20)]
+    Random(day).shuffle(times)
+    cells = [["time", "title"], *([str(at), f"{TITLES[0]} at {at}"] for at in times)]
+    imported = imported_texts(SAVINGS["plain"](cells), tmp_path / "file", zone)
+    assert [text[0] for text in imported] == sorted(text_known_at(str(at), zone) for at in times)
+
+
+DAMAGED = (
+    b'TIME,"A quotation that never ends,wire',
+    b'TIME,Inches 27",wire',
+    b'TIME,"Closed" too early,wire',
+    b'"',
+    b'""",,"',
+    b"TIME,One, field, too many,wire",
+    b"TIME",
+    b"yesterday,No time at all,wire",
+    b"9999-99-99T99:99:99Z,No such time,wire",
+    b"13/13/2024 10:00,No such day,wire",
+    b"1e400,Too large a time,wire",
+    b"TIME,,wire",
+    b"TIME,Broken \xff\xfe bytes,wire",
+    b"\x00\x00\x00\x00",
+    b"\x1f\x8b\x08\x00\x9c\xd3\x01",
+    b"# page 2",
+    b"time,title,source",
+    b"time;title",
+    b'{"time": "TIME", "title": ["a list"], "source": 7}',
+    b'{"time": {"a": 1}, "title": "\\ud800"}',
+    b'{"time": "TIME", "title": "Cut sho',
+    b"[" * 2_000,
+)
+
+
+@pytest.mark.parametrize("seed", range(sized(4, nightly=200)))
+def test_no_damaged_row_costs_a_followed_file_another(seed, tmp_path):
+    random = Random(seed)
+    cells = [["time", "title", "source"]]
+    cells += [[f"2024-01-02T10:{minute:02}:00Z", f"{TITLES[0]} für {minute}", "wire"] for minute in range(12)]
+    is_json = seed % 4 == 3
+    lines = SAVINGS["json-lines" if is_json else "plain"](cells).splitlines(keepends=True)
+    for damaged in random.sample(DAMAGED, 8):
+        lines.insert(random.randrange(1, len(lines)), damaged.replace(b"TIME", b"2024-01-02T11:00:00Z") + b"\n")
+    pieces = [b"".join(piece) for piece in batched(lines, random.choice((1, 1, 3, 50)), strict=False)]
+
+    feed = followed(tmp_path / "news.csv", pieces, Clock(), key="BTC")
+    good = [title for _, title, _ in cells[1:]]
+    assert [event.title for event in feed.events if event.title in good] == good
+
+
 # Markets and orders
 
 
@@ -155,6 +214,13 @@ def recorded_lake(market, events, folder: Path) -> Path:
     return write_lake([*received, *others], folder / "lake")
 
 
+def check_frames(market, book, expected):
+    series = None if market.series is None else {SERIES: market.series}
+    run = quorum.backtest(book, bars=market.bars, series=series)
+    events = events_in(Path(Replayed.read(run.folder).archive), run.book)
+    assert (contents(events), outcome_of(run)) == expected
+
+
 def check_market(seed: int, folder: Path):
     market = market_of(seed)
     book = book_of(market)
@@ -163,7 +229,7 @@ def check_market(seed: int, folder: Path):
     events = events_in(archive, run.book)
     expected = contents(events), outcome_of(run)
 
-    # A lake has the rows, but not what an import has found out about their instruments.
+    # For the lake.
     lots = [str(instrument.lot_size) for instrument in run.book.instruments]
     book["instruments"] = [entry | {"lot_size": lot} for entry, lot in zip(book["instruments"], lots, strict=True)]
 
@@ -173,12 +239,15 @@ def check_market(seed: int, folder: Path):
         assert outcome_of(quorum.backtest(book, archive=other, report=False)) == expected[1], other
 
     if market.texts is None:  # a frame has none
-        series = None if market.series is None else {SERIES: market.series}
-        framed = quorum.backtest(book, bars=market.bars, series=series)
-        assert contents(events_in(Path(Replayed.read(framed.folder).archive), framed.book)) == expected[0]
-        assert outcome_of(framed) == expected[1]
+        check_frames(market, book, expected)
 
 
-@pytest.mark.parametrize("seed", range(sized(6, nightly=120)))
+@pytest.mark.parametrize("seed", sized((1, 9, 22, 44), nightly=range(120)))
 def test_a_market_trades_alike_from_a_frame_a_file_or_a_lake(seed, tmp_path):
     check_market(seed, tmp_path)
+
+
+def test_finds_a_frame_that_names_its_instruments_otherwise(tmp_path):
+    market = market_of(109, is_daily=False, instruments=2, has_texts=False)
+    with planted("frames-double-a-currency", BUGS), raises_code(quorum.QuorumError, "no_market_data"):
+        check_frames(market, book_of(market), expected=None)

@@ -164,7 +164,10 @@ class GrowingRows:
 
     def _read_layout(self, lines: bytes) -> None:
         self._start += lines
-        if self._start.isspace() or is_json(self._start, self._path):
+
+        # Most lines decide, because the first may be damaged.
+        are_json = [is_json(line, self._path) for line in self._start[:SAMPLE_BYTES].splitlines() if line.strip()]
+        if 2 * sum(are_json) >= len(are_json):
             self._layout = None
         else:
             try:

@@ -6,12 +6,14 @@ read together with a sample of the earlier ones. A row that cannot be read costs
 
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import batched
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 from quorum.archive.import_report import ImportReport
 from quorum.importers.files.batch import ImportBatch
-from quorum.importers.files.csv_layout import SAMPLE_BYTES
+from quorum.importers.files.csv_layout import SAMPLE_BYTES, SEPARATORS
 from quorum.importers.files.growing_rows import GrowingRows, Refuse, Rows
 from quorum.importers.files.raw_tables import ROW, remarks_of
 from quorum.importers.files.settings import ImportSettings
@@ -24,6 +26,7 @@ type Text = dict[str, Any]
 """A news item or a post about one subject, in the archive's columns."""
 SAMPLE_ROWS = 64
 _REMEMBERED_IDS = 100_000
+_EMPTY_CELLS = f'{SEPARATORS} "'.encode()
 
 
 class GrowingTexts:
@@ -40,44 +43,41 @@ class GrowingTexts:
         """The first subject of each recent text. Under further ones, it gets another id."""
 
     def texts_of(self, rows: Rows) -> Iterator[list[Text]]:
-        """Yield the texts of each of these new rows: one for each subject, and none if the row is refused or blank."""
+        """Yield the texts of these new rows in their order, in parts. A row has one for each of its subjects."""
+        if not rows:
+            return
         try:
-            texts_by_line = self._read(self._sample | rows)[0] if rows else {}
-        except ArchiveError:
-            texts_by_line = {}
+            texts_by_line, report = self._read(self._sample | rows)
+            fault = ArchiveError(" or ".join(report.dropped) or "is no row of the table", code="dropped_row")
+        except ArchiveError as error:
+            if len(rows) > 1:  # halve them, until the row that is at fault stands alone
+                for half in batched(rows.items(), ceil(len(rows) / 2), strict=False):
+                    yield from self.texts_of(dict(half))
+                return
+            texts_by_line, fault = {}, error
 
+        # An import passes over a last line that looks like a remark. Here every line is the last once, so refuse it.
+        unread = {line: row for line, row in rows.items() if line not in texts_by_line and row.strip(_EMPTY_CELLS)}
+        if unread:
+            texts_by_line |= self._retried(unread, fault, had_company=bool(self._sample) or unread != rows)
+
+        read = {line: row for line, row in rows.items() if line in texts_by_line}
+        self._learn_from(read)
+        yield [text for line in read for text in texts_by_line[line]]
+
+    def _retried(self, rows: Rows, fault: ArchiveError, *, had_company: bool) -> dict[int, list[Text]]:
+        """Read rows apart from all others, since their writer may have changed its format. Refuse those that fail."""
+        texts_by_line: dict[int, list[Text]] = {}
+        try:
+            if had_company:
+                texts_by_line, _ = self._read(rows)
+        except ArchiveError as error:
+            # An error about a whole table may quote a good row.
+            fault = fault if fault.code == "dropped_row" else error
         for line, row in rows.items():
-            texts = texts_by_line.get(line) or self._retried(line, row)
-            if texts:
-                self.rows.is_settled = True
-                self._add_to_sample(line, row)
-            yield texts
-
-        while len(self._first_key_by_id) > _REMEMBERED_IDS:
-            del self._first_key_by_id[next(iter(self._first_key_by_id))]
-
-    def _retried(self, line: int, row: bytes) -> list[Text]:
-        """Read a row apart from the other new ones, and refuse it if that fails too.
-
-        The last try is without the sample, because the program that writes the file may have changed its format.
-        """
-        dropped = failure = None
-        for sample in (self._sample, {}) if self._sample else ({},):
-            try:
-                texts_by_line, report = self._read(sample | {line: row})
-            except ArchiveError as error:
-                failure = error
-                continue
-            if line in texts_by_line:
-                return texts_by_line[line]
-            if not report.dropped:  # a remark, or only separators
-                return []
-            dropped = ArchiveError(next(iter(report.dropped)), code="dropped_row")
-
-        # Why a row was dropped from among good ones says more than why a table of one row could not be read.
-        if reason := dropped or failure:
-            self._refuse(line, reason, row)
-        return []
+            if line not in texts_by_line:
+                self._refuse(line, fault, row)
+        return texts_by_line
 
     def _read(self, rows: Rows) -> tuple[dict[int, list[Text]], ImportReport]:
         """Import some rows. Return their texts by line, and the report. Raises ArchiveError."""
@@ -94,16 +94,18 @@ class GrowingTexts:
             raise
         except Exception as error:  # a row that ended the feed would do so again after every restart
             raise ArchiveError(f"cannot be read ({type(error).__name__})", code="unreadable_row") from error
-        return texts_by_line, report
+        return dict(texts_by_line), report
 
-    def _add_to_sample(self, line: int, row: bytes) -> None:
-        if len(row) <= SAMPLE_BYTES:
-            self._sample[line] = row
+    def _learn_from(self, rows: Rows) -> None:
+        """Note rows that have been read well."""
+        self.rows.is_settled |= bool(rows)
+        while len(self._first_key_by_id) > _REMEMBERED_IDS:
+            del self._first_key_by_id[next(iter(self._first_key_by_id))]
+
+        self._sample |= {line: row for line, row in rows.items() if len(row) <= SAMPLE_BYTES}
         if len(self._sample) > SAMPLE_ROWS:
-            self._sample = self._thinned()
-
-    def _thinned(self) -> Rows:
-        """Return half of the sample: the rows that are nearest to evenly spaced lines."""
-        first, *_, last = self._sample
-        by_part = {(line - first) * SAMPLE_ROWS // 2 // (last - first): line for line in reversed(self._sample)}
-        return {line: self._sample[line] for line in sorted(by_part.values())}
+            # Keep one row of each of so many equal parts of the file. That leaves room for the newest rows.
+            parts = SAMPLE_ROWS // 2
+            first, *_, last = self._sample
+            line_by_part = {(line - first) * parts // (last - first): line for line in reversed(self._sample)}
+            self._sample = {line: self._sample[line] for line in sorted(line_by_part.values())}

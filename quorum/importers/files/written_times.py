@@ -96,11 +96,14 @@ class WrittenTimes(NamedTuple):
         the later one is taken.
         """
         local = (self.local + self.length)[rows]
-        steps = np.diff(local)
-        direction = -1 if np.count_nonzero(steps < 0) > np.count_nonzero(steps > 0) else 1
-        at = _to_utc(local[::direction], zone)[::direction]
-        if not is_ordered:
-            at = np.maximum(at, _to_utc(local + NS_PER_HOUR, zone) - NS_PER_HOUR)
+        if is_ordered:
+            steps = np.diff(local)
+            direction = -1 if np.count_nonzero(steps < 0) > np.count_nonzero(steps > 0) else 1
+            at = _to_utc(local[::direction], zone)[::direction]
+        else:
+            # Sorted and distinct, no time steps back, so none depends on the rows around it.
+            distinct, places = np.unique(local, return_inverse=True)
+            at = np.maximum(_to_utc(distinct, zone), _to_utc(distinct + NS_PER_HOUR, zone) - NS_PER_HOUR)[places]
         offset = self.offset.copy()
         offset[rows] = local - at
         return self._replace(offset=offset, has_zone=self.has_zone | rows)

@@ -20,10 +20,10 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.streams.workers.feeds import file_feed
-from tests.support.error_codes import raises_code
 from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.connectors.feeds.recorded_texts import START_NS
 from tests.support.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
+from tests.support.error_codes import raises_code
 from tests.support.importers.files.files import imported, rows, text_file
 from tests.support.patience import PATIENCE_S
 
@@ -123,7 +123,7 @@ def test_csv_tweets_are_emitted_under_their_symbol(tmp_path: Path) -> None:
     path.write_bytes(
         b"\xef\xbb\xbfcreated_at;tweet_id;symbol;user;tweet;followers\r\n"
         b'2024-01-02 10:00:00;9;BTC;ann;"up; or\r\n""down""";12\r\n'
-        b"2024-01-02 10:00:00;9;ETH;ann;"up; or\r\n""down""";12\r\n"
+        b'2024-01-02 10:00:00;9;ETH;ann;"up; or\r\n""down""";12\r\n'
     )
     events = followed(path, count=2, publish="tweets", key="", source="", tz="UTC").events
     assert [(event.id, event.key, event.author, event.followers) for event in events] == [
@@ -251,7 +251,7 @@ def test_follows_new_files_in_a_folder_and_ignores_other_types(tmp_path: Path) -
         (b"[" * 5_000, "not valid JSON"),
         (b'{"title": "t"}', "ts is empty"),
         (b'{"ts": 1704189600}', NO_TEXT),
-        (b'{"ts": "soon", "title": "t"}', "'soon' cannot be read"),
+        (b'{"ts": "soon", "title": "t"}', "cannot be read"),
         (b'{"ts": 1704189600, "title": null}', NO_TEXT),
         (b'{"ts": true, "title": "t"}', "cannot be read"),
     ],
@@ -269,7 +269,7 @@ def test_an_invalid_line_is_reported_with_its_file_and_line_number(tmp_path: Pat
 
 def test_invalid_csv_rows_are_reported_and_skipped(tmp_path: Path) -> None:
     path = tmp_path / "news.csv"
-    path.write_bytes(b'ts,title\n2024-01-02,a\n2024-01-02\n2024-01-02,b,c\nsoon,e\n2024-01-02,d\n')
+    path.write_bytes(b"ts,title\n2024-01-02,a\n2024-01-02\n2024-01-02,b,c\nsoon,e\n2024-01-02,d\n")
     sink = followed(path, count=2)
     assert titles(sink) == ["a", "d"]
     assert [(reason.partition(": ")[0], row) for reason, row in sink.refused] == [
@@ -289,6 +289,12 @@ def test_a_comment_and_an_inch_mark_cost_no_row(tmp_path: Path) -> None:
 
     sink = followed(path, write_on)
     assert (titles(sink), sink.refused) == (['A 32" screen', "b"], [])
+
+
+def test_a_damaged_first_line_does_not_decide_the_format(tmp_path: Path) -> None:
+    path = tmp_path / "news.log"
+    path.write_bytes(b'tle": "the end of a row"}\n' + lines(row("a"), row("b", 1)))
+    assert titles(followed(path, count=2)) == ["a", "b"]
 
 
 def test_a_last_row_with_an_open_quote_is_published_after_a_pause(

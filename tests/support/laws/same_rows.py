@@ -107,7 +107,7 @@ def followed(path: Path, pieces: Iterable[bytes], clock: Clock, **settings: Any)
 def posted(bodies: Iterable[bytes], clock: Clock, **settings: Any) -> RecordingSink:
     """Hand the bodies of requests to a webhook."""
     sink = RecordingSink(clock)
-    with patch.dict(os.environ, QUORUM_WEBHOOK_SECRET="a secret of the test's own"):  # noqa: S106
+    with patch.dict(os.environ, QUORUM_WEBHOOK_SECRET="a secret of the test's own"):
         webhook = WebhookServer("hook", WebhookFeed(**settings))
     for body in bodies:
         webhook._process(body, sink)

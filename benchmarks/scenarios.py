@@ -29,7 +29,7 @@ RULE = """
 from quorum import FLAT, Want, rule
 from quorum.indicators import position
 
-@rule
+@rule(reenter=True)
 def scenario(bar, last, held=position):
     now, side = round(bar.hour * {per_hour}), held.side
     gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1] + 1e-9  # an ROI must be exceeded

@@ -91,6 +91,8 @@ class InstrumentDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defau
     """What the user and the sources have told, and an exchange that holidays have shown. Later imports keep these."""
     extra_days: tuple[str, ...] = ()
     """Dates on which it traded although its calendar has no session."""
+    skips_weekends: bool = False
+    """Whether it has no calendar, and its daily bars show that it does not trade on weekends."""
     basis: tuple[int, int] | None = None
     """The `Sample.rank` of the data from which it was derived."""
     first_price: float = 0.0
@@ -109,6 +111,8 @@ class InstrumentDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defau
         if "prices" in defined and self.facts["prices"].origin != "stated":
             del defined["prices"]  # what a file shows holds only for that file, and its report has it
         guessed = [name for name in defined if self.facts[name].origin == "assumed" and name not in own]
+        if self.skips_weekends and "calendar" not in own:
+            defined["weekends"] = False
         settings = defined | {"assumed": guessed} | dict(own)
         if whole := SUBUNITS.get(str(settings.get("currency"))):
             settings["currency"] = whole

@@ -23,6 +23,7 @@ SUNDAY = 6
 """Weekdays, counted from Monday. 1970 began on a Thursday."""
 DAYS = LATEST_NS // NS_PER_DAY + 14
 """Number of days in a calendar. A session follows the latest time that an event can have."""
+_WEEKDAYS = TradingHours(sessions=("00:00-24:00",))
 
 
 def _remembered[F: Callable[..., object]](method: F) -> F:
@@ -196,6 +197,18 @@ def calendars(book: Book) -> tuple[Calendar | None, ...]:
     """Return the calendar of each instrument; None if its market never closes."""
     named = {name: calendar_of(hours) for name, hours in book.calendars.items()}
     return tuple(named.get(each.calendar) for each in book.instruments)
+
+
+def strategy_calendars(book: Book) -> tuple[Calendar | None, ...]:
+    """Return the calendar that tells a strategy where each instrument's weeks and months end.
+
+    That is its own. Without one, daily bars may still be known to skip weekends, although their hours are unknown.
+    """
+    is_daily = book.features.bar_s == DAY_S
+    return tuple(
+        calendar or (calendar_of(_WEEKDAYS) if is_daily and not instrument.weekends else None)
+        for instrument, calendar in zip(book.instruments, calendars(book), strict=True)
+    )
 
 
 def entry_hours(book: Book) -> tuple[Calendar | None, ...]:

@@ -61,7 +61,7 @@ def _options(strategy: Definition) -> dict[str, object]:
         spelling = {name: label for name, label in strategy.spelling.items() if label != base_of(name)}
         return {name: value for name, value in (options | {"spelling": spelling}).items() if value}
 
-    options = {} if strategy.reenters else {"reenter": False}
+    options = {} if strategy.reenters is None else {"reenter": strategy.reenters}
     if strategy.every_s:
         unit = next(unit for unit, seconds in _UNITS.items() if not strategy.every_s % seconds)
         options["every"] = f"{strategy.every_s // _UNITS[unit]}{unit}"

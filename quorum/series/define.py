@@ -181,7 +181,8 @@ class Definition:
     role: Literal["rule", "portfolio", "columns", "indicator", "formula"]
     function: Function
     every_s: int = 0
-    reenters: bool = True
+    reenters: bool | None = None
+    """Whether a side may be entered again right after its trade has ended. With None, only by resting orders."""
     stored_as: str = field(default="", kw_only=True)
     """The name under which snapshots keep a built-in indicator's state; see `built_in`."""
 
@@ -311,9 +312,9 @@ class Series:  # noqa: PLW1641 - comparing one raises, and it has no hash
 @overload
 def rule(function: Function, /) -> Definition: ...
 @overload
-def rule(*, every: str = "", reenter: bool = True) -> Callable[[Function], Definition]: ...
+def rule(*, every: str = "", reenter: bool | None = None) -> Callable[[Function], Definition]: ...
 def rule(
-    function: Function | None = None, /, *, every: str = "", reenter: bool = True
+    function: Function | None = None, /, *, every: str = "", reenter: bool | None = None
 ) -> Definition | Callable[[Function], Definition]:
     """Mark a function as a trading rule, which returns the position to hold after each bar.
 
@@ -328,7 +329,8 @@ def rule(
             or a mutable object is state that survives restarts.
         every: Call the rule on bars of this length, such as `"4h"`. Default: the book's bars.
         reenter: Whether the rule may enter the same side again right after a stop, a take-profit or a time limit. If
-            false, the rule must first return something else for a bar.
+            false, it must first return something else for a bar. By default, only an answer with a `limit` or a
+            `trigger`, such as a grid's, may.
 
     Returns:
         The marked rule, or a decorator if `function` is left out.

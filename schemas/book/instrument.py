@@ -78,6 +78,9 @@ class Instrument(Section, frozen=True, kw_only=True):
     calendar: Annotated[str, Meta(max_length=40)] = ""
     """The instrument's trading calendar: a code such as `XNYS`, `FOREX` or `24/7`, or a name from `calendars`. If
     empty, the market counts as always open."""
+    weekends: bool = True
+    """Whether an instrument without a calendar has daily bars on weekends. With false, a strategy knows at Friday's
+    close that the week is over, and a month that ends on the weekend too."""
     closing: bool = False
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"

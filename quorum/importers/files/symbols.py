@@ -70,7 +70,7 @@ def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.Dicti
     names = symbols.dictionary.to_pylist()
     if "symbol" not in picked and SYMBOL in pattern:
         batch.note("the symbol is taken from the file's name (--instrument)")
-    keys = [check_instrument(_filled_in(pattern, name)) for name in names]
+    keys = [check_instrument(_id_of(name, batch.settings.instrument)) for name in names]
     is_pair = any(currency_of(name) and not listing(name)[1] for name in names) or any(
         is_coin(key) or base_of(key) in NATIONAL for key in keys
     )
@@ -79,9 +79,13 @@ def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.Dicti
     return pa.array(keys, pa.string()).dictionary_encode().take(symbols.indices), is_pair
 
 
-def _filled_in(pattern: str, symbol: str) -> str:
-    """Return the id of a symbol. A pair such as `BTC/USD` has its quote currency already."""
-    if "/" in symbol and currency_of(symbol):
+def _id_of(symbol: str, pattern: str) -> str:
+    """Return a symbol's id. One that is an id already keeps its venue, unless the `pattern` names another."""
+    venue = "file"
+    if as_id := re.fullmatch(r"([^@\s]+)@([a-z][a-z0-9_-]*)", symbol):
+        symbol, venue = as_id.groups()
+    pattern = pattern or f"{SYMBOL}@{venue}"
+    if "/" in symbol and currency_of(symbol):  # a pair such as BTC/USD has its quote currency already
         pattern = re.sub(rf"{re.escape(SYMBOL)}/\w+", SYMBOL, pattern)
     return pattern.replace(SYMBOL, _written(symbol, split="/" not in pattern))
 

@@ -23,6 +23,7 @@ from quorum.importers.instruments.exchanges import BY_NAME, SEVERAL_CURRENCIES, 
 from quorum.importers.instruments.futures import AMBIGUOUS, CONTRACTS, root_by_title, root_of
 from quorum.importers.instruments.names import METALS, SPOT_COIN, kind_at, listing, of_instrument
 from quorum.importers.instruments.sample import DataSample
+from quorum.market.calendar import SATURDAY, weekday_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.currencies import DOLLARS, SUBUNITS
 
@@ -73,10 +74,12 @@ def resolve(
     facts = (
         _defaults(facts) | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
     )
+    lacks_hours = not (value_of(facts, "calendar") or _is_crypto(facts))
     return InstrumentDefinition(
         facts={name: facts[name] for name in FACTS if name in facts},
         told=told | {name: fact for name, fact in facts.items() if name == "exchange" and fact.reason == SAME_HOLIDAYS},
         extra_days=extra_days,
+        skips_weekends=lacks_hours and sample is not None and sample.skips_weekends,
         basis=sample.rank if sample else None,
         first_price=float(sample.prices[0]) if sample else 0.0,
     )
@@ -95,6 +98,8 @@ def extended(definition: InstrumentDefinition, sample: DataSample) -> Instrument
         return replace(definition, facts=facts | _unless_ticks_differ(facts, sample))
     extra_days = trading_hours.extra_days(calendar, sample) if calendar else ()
     if extra_days is None or (extra_days and facts["calendar"].origin == "assumed"):
+        return None
+    if definition.skips_weekends and (weekday_of(sample.days) >= SATURDAY).any():
         return None
     if sample.has_volume and facts["volume"] == _NO_VOLUME["volume"]:
         return None

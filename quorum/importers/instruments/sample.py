@@ -23,6 +23,7 @@ COLUMNS = {
 FIRST_ROWS = 250
 """Number of rows by which prices and sizes are judged. They are the first, so that later ones change nothing."""
 DENSE_ROWS = 10_000
+WEEK_DAYS = 7
 THINNING = 23
 """One in this many rows of dense data is kept. It is a prime, so that they fall on all times of the day."""
 
@@ -60,6 +61,13 @@ class DataSample:
         days = self.traded_at // NS_PER_DAY
         is_new: Mask = np.append(True, days[1:] != days[:-1])
         return days[is_new]
+
+    @cached_property
+    def skips_weekends(self) -> bool:
+        """Whether these are daily bars with dates, which span a weekend and have none on one."""
+        days = self.times // NS_PER_DAY
+        are_dates = self.interval_ns == NS_PER_DAY and np.array_equal(days * NS_PER_DAY, self.times)
+        return are_dates and bool(days[-1] - days[0] >= WEEK_DAYS and weekday_of(days).max() < SATURDAY)
 
     @cached_property
     def trades_on_weekends(self) -> bool:

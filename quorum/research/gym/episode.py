@@ -185,7 +185,7 @@ class Episode(Backtest):
     def __init__(self, book: Book, market: EpisodeData, first: int, last: int, decision_ns: int) -> None:
         """Warm a new desk up on the candles of the first observation."""
 
-        @rule(reenter=False)
+        @rule
         def policy(bar: Bar, last: float) -> float:  # noqa: ARG001 - every rule takes these
             return self._wanted  # the engine asks once the next step has begun
 

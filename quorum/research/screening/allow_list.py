@@ -15,7 +15,8 @@ _FEES = "maker_bps taker_bps fee_per_share fee_per_contract buy_tax_bps sell_tax
 ALLOWED = {
     "": "name instruments calendars archive follow currency cash periods_per_year mark_every_min replay features text"
     " analysts consensus models budget on_unrecorded operators strategy exits risk breakers execution venue",
-    "instruments": "id name currency lot_size tick_size min_notional multiplier volume shortable calendar assumed",
+    "instruments": "id name currency lot_size tick_size min_notional multiplier volume shortable calendar weekends"
+    " assumed",
     "strategy": "mode rule settings bias_ttl_min override_confidence hold_exits limit_expiry_s"
     " stop_atr take_profit_atr",
     "exits": "stop_pct take_profit_pct",

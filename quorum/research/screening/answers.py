@@ -78,11 +78,11 @@ class ScreenedAnswers(ABC):
         if type(answer) in (list, tuple):
             raise NeedsEngineError("strategy.rule returns several orders")
         want = checked(answer)
+        if type(answer) is Want:
+            _check_simple(want)
         if want.position * self._locked > 0.0:
             return None
         self._locked = 0
-        if type(answer) is Want:
-            _check_simple(want)
         if not abs(want.position) <= self._largest:
             raise NeedsEngineError("strategy.rule returns a position that is too large")
         if want.position < 0.0 and not self._is_shortable:
@@ -107,7 +107,7 @@ class RuleAnswers(ScreenedAnswers):
 
     def __init__(self, book: Book, market: ScreenedBars, host: StrategyHost) -> None:
         """Take a strategy that is warmed up. Raises NeedsEngineError if it reads more than bars and series."""
-        super().__init__(book, market, reenters=host.definition.reenters)
+        super().__init__(book, market, reenters=bool(host.definition.reenters))
         self._inputs = host.inputs
         self._rule = host.rules[0]
         self._newest: Bars = []
@@ -166,9 +166,9 @@ class RuleAnswers(ScreenedAnswers):
 class ColumnAnswers(ScreenedAnswers):
     """Reads a signal, or the columns of a vectorized strategy. Only the rows at which they change take any time."""
 
-    def __init__(self, book: Book, market: ScreenedBars, columns: Answer, *, reenters: bool) -> None:
+    def __init__(self, book: Book, market: ScreenedBars, columns: Answer) -> None:
         """Take columns with a value or NaN for each row of the market. Raises NeedsEngineError."""
-        super().__init__(book, market, reenters=reenters)
+        super().__init__(book, market, reenters=False)
         for name in sorted(columns.keys() - {"position", "size", *FLAGS, *LEVELS}):
             raise NeedsEngineError(f"strategy.rule returns the column {name}")
         self._columns = columns

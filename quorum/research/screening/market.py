@@ -15,6 +15,7 @@ from quorum.agents.ingestion.indicators import scale_indicators, update_indicato
 from quorum.agents.skipping import are_regular_bars, bar_starts_s
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
+from quorum.market.calendar import strategy_calendars
 from quorum.market.frame import Floats, Frame, Ints
 from quorum.replay.exchange.bar_path import may_have_closed
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
@@ -66,6 +67,7 @@ class ScreenedBars:
         self.clock = desk.instrument_list[0].clock
         self._calendar = desk.instrument_list[0].calendar
         self._instrument = book.instruments[0]
+        self._strategy_calendar = strategy_calendars(book)[0]
         self._series = frames[0].series
         self._local_starts: dict[str, Ints] = {}
         self._newest_bars: tuple[int, list[Bar]] = -1, []
@@ -255,5 +257,5 @@ class ScreenedBars:
             rows = slice(first, first + BARS_AT_ONCE)
             prices = np.hstack([each[rows] for each in (self.open, self.high, self.low, self._close, self.volume)])
             places = np.zeros(len(prices), np.int64)
-            self._newest_bars = first, bars_of([self._calendar], self.bar_s, self.starts[rows], places, prices)
+            self._newest_bars = first, bars_of([self._strategy_calendar], self.bar_s, self.starts[rows], places, prices)
         return self._newest_bars

@@ -73,7 +73,7 @@ class Screen:
 
         answers: ScreenedAnswers
         if _follows(book, "signal"):
-            answers = ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
+            answers = ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]})
         else:
             host = self._host(book)
             answers = self._answers(book, market, host)
@@ -121,7 +121,7 @@ class Screen:
     def _answers(self, book: Book, market: ScreenedBars, host: StrategyHost) -> ScreenedAnswers:
         if host.columns:
             columns = self._columns(host.columns, market)[0]
-            return ColumnAnswers(book, market, columns, reenters=host.definition.reenters)
+            return ColumnAnswers(book, market, columns)
         if self._data.past:
             self._data.past.warm_inputs(host.inputs)
         return RuleAnswers(book, market, host)

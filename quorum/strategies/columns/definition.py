@@ -170,7 +170,6 @@ def columns(
         return ColumnsDefinition(
             "columns",
             marked,
-            reenters=False,
             weights=weights,
             series=[series] if isinstance(series, str) else series,
             frame=frame,

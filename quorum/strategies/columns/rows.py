@@ -7,6 +7,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.desk import Desk
+from quorum.market.calendar import strategy_calendars
 from quorum.market.frame import Floats, Ints
 from quorum.market.periods import MONTH_S, WEEK_S, first_dates, period_of_bars
 from quorum.schemas.fields import MAX_BLOB_BYTES
@@ -85,6 +86,7 @@ class BarStore:
         self.definition = definition
         self._indicators = indicators
         self._series = series
+        self._calendars = strategy_calendars(desk.book)
         self._reading = desk.bar_s, definition.tz, definition.known_at, definition.is_naive
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
         self.most = self.most_live if desk.is_live else definition.history
@@ -180,7 +182,7 @@ class BarStore:
         times = self.times(k)
         del columns["time"]
         length_s = period_of_bars(self._desk.bar_s)
-        days = trading_days(self._desk.instrument_list[k].calendar)
+        days = trading_days(self._calendars[k])
         dates = dict(zip(DATES, date_fields(days, times, np.full(len(times), length_s)).T, strict=True))
         dates[CLOSED_UNTIL] = np.zeros(len(times))
         if length_s < DAY_S and (dates["minutes_since_open"] > 0).all():  # or else bars also come between sessions
@@ -208,9 +210,7 @@ class BarStore:
             for name, field in dates.items():  # a month ends when it has ended in all these markets
                 field[rows] = np.minimum(field[rows], table.dates[name])
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
-        if (
-            len({each.calendar for each in self._desk.instrument_list}) > 1
-        ):  # another market may still have bars to come
+        if len(set(self._calendars)) > 1:  # another market may still have bars to come
             dates[CLOSED_UNTIL][:] = 0
         is_hidden = self._desk.book.has_members
         has_dates = all(each.has_dates for each in tables.values())

@@ -25,6 +25,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.bar_block import BarBlock
 from quorum.market.bars import Candle
+from quorum.market.calendar import strategy_calendars
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
@@ -127,9 +128,10 @@ class StrategyInputs:
             if node.kind in ("tone", "published", "position")
         ]
         """The nodes whose values do not follow from the bars."""
+        self.calendars = strategy_calendars(desk.book)
         maker_of = cache(BarMaker)
         self._bar_makers = [
-            [maker_of(each.calendar, length_s) for each in desk.instrument_list] for length_s in graph.timeframes
+            [maker_of(calendar, length_s) for calendar in self.calendars] for length_s in graph.timeframes
         ]
         """What turns a `Candle` into the `Bar` that a strategy sees, by timeframe and instrument."""
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.instrument_list))
@@ -385,7 +387,7 @@ class StrategyInputs:
         index = instrument.index
         forming = self._forming[instrument.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
-            forming[length_s], longer = merge_into_bar(forming.get(length_s), part, instrument.calendar, length_s)
+            forming[length_s], longer = merge_into_bar(forming.get(length_s), part, self.calendars[index], length_s)
             for bar in longer:
                 group = overdue if bar.end <= part.start else bars
                 group.append((timeframe, index, self._bar_makers[timeframe][index].make(bar, index)))

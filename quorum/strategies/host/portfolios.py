@@ -28,6 +28,7 @@ from quorum.strategies.host.declared_state import declared, has_state
 from quorum.strategies.host.errors import StrategyAnswerError
 from quorum.strategies.host.inputs import StrategyInputs
 from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.rules import ENDS_OF_A_TRADE
 from quorum.strategies.host.wants import checked, leg_of
 
 
@@ -39,6 +40,10 @@ class RebalanceSchedule(Struct):
     newest: int = 0
     """Start of the newest bar, in s. One that comes after its period was handed on causes no second call."""
     last: dict[str, float] = {}
+    weighted_at: int = 0
+    """When the newest bar got weights, in ns; 0 if it got none."""
+    locked: dict[str, int] = {}
+    """By symbol, a side whose trade has ended. It stays closed while the portfolio repeats it at every bar."""
 
 
 class PortfolioCaller:
@@ -110,7 +115,8 @@ class PortfolioCaller:
         for name, each in self.state.items():
             if type(answer) is tuple and is_record(each) and has_state(answer, each):
                 answer, self.state[name] = answer
-        targets = None if answer is None else self._targets(self._wants(answer))
+        wants = self._without_stopped({} if answer is None else self._wants(answer))
+        targets = None if answer is None else self._targets(wants)
         self.schedule.periods_left = self.every  # only now, so that a call that fails is repeated with the next bar
         return targets
 
@@ -122,7 +128,7 @@ class PortfolioCaller:
         _, bar = closed[0]
         if self._period_s <= self._desk.bar_s:
             return True
-        calendars = {instrument.calendar for instrument, _ in closed}
+        calendars = {self._inputs.calendars[instrument.index] for instrument, _ in closed}
         # `period_of` returns a start and an end.
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
@@ -225,6 +231,27 @@ class PortfolioCaller:
         if len(answer) != len(listed):
             raise StrategyAnswerError(f"the portfolio returned {len(answer)} weights for {len(listed)} instruments")
         return dict(zip(listed, map(checked, answer), strict=True))
+
+    def _without_stopped(self, wants: dict[InstrumentState, Want]) -> dict[InstrumentState, Want]:
+        """Leave out the weights that would buy back what a stop or a take-profit has closed, as a rule's lock does.
+
+        Weights at every bar are a signal that stands. After a bar without weights, a rebalance is a new signal.
+        """
+        if self.every > 1 or self._period_s > self._desk.bar_s:
+            return wants
+
+        schedule = self.schedule
+        locked = {}
+        for instrument, want in wants.items():
+            symbol = self._inputs.symbols[instrument.index]
+            ending = instrument.signal_end
+            has_ended = 0 < schedule.weighted_at < ending.at and ending.why in ENDS_OF_A_TRADE
+            side = ending.side if has_ended else schedule.locked.get(symbol, 0)
+            if side * want.position > 0.0:
+                locked[symbol] = side
+        schedule.locked = locked
+        schedule.weighted_at = self._desk.now if wants else 0
+        return {each: want for each, want in wants.items() if self._inputs.symbols[each.index] not in locked}
 
     def _targets(self, wants: dict[InstrumentState, Want]) -> list[Target]:
         """Check the weights against the book's limits, and return them as targets. Raises StrategyAnswerError."""

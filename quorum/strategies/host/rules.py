@@ -149,7 +149,7 @@ class RuleCaller:
             return self._target("an order has lapsed") if has_lapsed else None
 
         # A side whose trade has ended stays flat until the rule has returned something else.
-        if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0:
+        if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0 and not _rests(answer):
             return None
         return self._restate(answer, now) or (self._target("an order has lapsed") if has_lapsed else None)
 
@@ -364,7 +364,7 @@ class RuleCaller:
             note = NOT_SHORTABLE
 
         # An answer like the last needs no target, unless it has resting orders and the desk has traded since.
-        rests = any(want.limit or want.trigger for want in wants)
+        rests = any(map(_rests, wants))
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         is_same &= full_quantity == memory.full_quantity
         memory.full_quantity = full_quantity
@@ -411,7 +411,7 @@ class RuleCaller:
         """Return whether the answer closes the position at the market, and has entries that wait for a price."""
         wants = [each.want for each in self.memory.standing]
         has_exit = any(not (want.position or want.limit or want.at) for want in wants)
-        return has_exit and any(want.limit or want.trigger for want in wants)
+        return has_exit and any(map(_rests, wants))
 
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
@@ -426,7 +426,10 @@ class RuleCaller:
         sides = {sign(want.position) for want in wants}
         if memory.ending.why == "manual" and sides & {memory.locked, memory.ending.side}:
             return []  # an operator has ended both sides of a breakout or of a reversal
-        if memory.locked in sides:
+
+        # A position stands like a signal, but orders that wait for a price are meant to be placed again.
+        places_orders = self._definition.reenters is None and any(map(_rests, wants))
+        if memory.locked in sides and not (places_orders and memory.ending.why in ENDS_OF_A_TRADE):
             return [want for want in wants if want.position * memory.locked < 0.0]
         memory.locked = 0
         return wants
@@ -492,6 +495,11 @@ class RuleCaller:
             reason=reason[:MAX_NOTE_CHARS],
             full_quantity=full_quantity * shares if full_quantity else None,
         )
+
+
+def _rests(want: Want) -> bool:
+    """Return whether a want is an order that waits for a price."""
+    return bool(want.limit or want.trigger)
 
 
 def _long_only(wants: list[Want]) -> list[Want]:

@@ -77,7 +77,8 @@ class StrategyHost:
         else:
             self.rules = [SignalRule(each, self.columns) for each in desk.instrument_list]
 
-        self._markets = list({each.calendar: each for each in desk.instrument_list if each.spec.traded}.values())
+        traded = [each for each in desk.instrument_list if each.spec.traded]
+        self._markets = list({inputs.calendars[each.index]: each for each in traded}.values())
         """One traded instrument for each calendar."""
         self._rebalanced_at = 0
         self._answered_seq = 0

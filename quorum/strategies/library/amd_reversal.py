@@ -6,7 +6,7 @@ from quorum import FLAT, Bar, Want, rule
 from quorum.indicators import amd
 
 
-@rule
+@rule(reenter=True)
 def amd_reversal(bar: Bar, last: float, cycle: Any = amd()) -> float | Want:
     """Hold a position during the distribution phase."""
     if cycle.side:

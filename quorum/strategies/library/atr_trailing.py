@@ -10,7 +10,7 @@ class Trail(NamedTuple):
     stop: float = 0.0
 
 
-@rule
+@rule(reenter=True)
 def atr_trailing(bar, last, trail=Trail(), held=position, cross=crosses(sma(10), sma(25)), span=sma(100, true_range())):
     if not held.side:
         return LONG if cross > 0 else FLAT, Trail()

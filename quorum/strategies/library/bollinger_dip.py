@@ -8,7 +8,7 @@ from quorum.indicators import bollinger, ema, position, previous, sma, typical_p
 BANDS = bollinger(20, 2 * sqrt(20 / 19), typical_price())  # two standard deviations of a sample
 
 
-@rule
+@rule(reenter=True)
 def bollinger_dip(bar, last, held=position, bands=BANDS, trend=ema(50), usual=previous(1, sma(30, volume)), dip=0.015):
     if held.side:
         return FLAT if bar.close > bands.middle else last

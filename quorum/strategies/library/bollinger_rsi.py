@@ -8,7 +8,7 @@ from quorum.indicators import bollinger, position, rsi, typical_price
 BANDS = bollinger(20, 2 * sqrt(20 / 19), typical_price())  # two standard deviations of a sample
 
 
-@rule
+@rule(reenter=True)
 def bollinger_rsi(bar, last, held=position, bands=BANDS, strength=rsi(14), buy=30.0, leave=70.0):
     if held.side:
         return FLAT if strength > leave else last

@@ -7,7 +7,7 @@ from quorum import LONG, SHORT, rule
 from quorum.indicators import adjusted_close, ema
 
 
-@rule(reenter=False)
+@rule
 def ema_cross(bar, last, fast=ema(20, adjusted_close), slow=ema(50, adjusted_close)):  # a dividend is no fall
     if fast > slow:
         return LONG

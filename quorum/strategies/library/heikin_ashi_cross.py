@@ -9,7 +9,7 @@ EARLY = crosses(ema(20), ema(50))
 LATE = crosses(ema(50), ema(100))
 
 
-@rule
+@rule(reenter=True)
 def heikin_ashi_cross(bar, last, held=position, tone=TONE, early=EARLY, late=LATE):
     if not held.side:
         return Want(LONG, stop_pct=10, take_profit_pct=5) if early > 0 and tone == 2 else FLAT

@@ -4,7 +4,7 @@ from quorum import FLAT, LONG, Want, rule
 from quorum.indicators import close, ema, position, sma
 
 
-@rule
+@rule(reenter=True)
 def market_filter(bar, last, held=position, trend=ema(20) - ema(50), market=(close - sma(20)).every("15m").of("BTC")):
     if not held.side:
         return Want(LONG, stop_pct=10, take_profit_pct=5) if trend > 0 and market > 0 else FLAT

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.feeds.from_instruments import implied_feeds
+from quorum.market.calendar import strategy_calendars
 from quorum.reports.measures.assumptions import notes
 from quorum.reports.measures.price_watch import known_actions
 from quorum.runs.caveat import Caveat, marked
@@ -83,6 +84,7 @@ INSTRUMENTS = {
     "same_day_sale": Case(value=False, observe=traded),
     "shortable": Case(value=False, observe=traded),
     "calendar": Case("XNYS", scene=HOURLY, observe=over_days),
+    "weekends": Case(value=False, scene={"features.bar_s": 86_400}, observe=strategy_calendars),
     "closing": Case(value=True, observe=traded),
     "kind": Case("perpetual", scene=HOURLY, observe=over_days),
     "leverage": Case(5, needs=PERPETUAL, scene=LOAN, observe=traded),

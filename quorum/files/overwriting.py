@@ -18,7 +18,6 @@ from quorum.schemas.errors import ArchiveError, QuorumError
 
 WRITING = ".writing"
 """Subfolder in which a result is written before it takes its place. What is left there is no loss."""
-_MOVE = "move it away"
 
 
 @dataclass
@@ -65,7 +64,8 @@ def check_overwrite(path: Path, loss: str, error: type[QuorumError] = ArchiveErr
     if word and word.ask and word.ask(f"{path} {loss}. Overwrite it?"):
         word.agreed.add(path)
         return
-    raise _refusal(path, loss, error, f"overwrite it with {word.option}" if word else _MOVE)
+    otherwise = f"overwrite it with {word.option}" if word else "move it away"
+    raise _refusal(path, loss, f"choose another name, or {otherwise}", error)
 
 
 def check_new_folder(
@@ -78,19 +78,20 @@ def check_new_folder(
     if not os.path.lexists(folder):
         return
     if not folder.is_dir():
-        raise _refusal(folder, "is not a folder", error)
+        raise _refusal(folder, "is not a folder", "choose another name", error)
     if any(path.name not in (WRITING, *besides) for path in folder.iterdir()):
-        raise _refusal(folder, f"contains files, but no {lacks}" if lacks else "is not empty", error)
+        loss = f"contains files, but no {lacks}" if lacks else "is not empty"
+        raise _refusal(folder, loss, "choose another folder", error)
 
 
 def check_new_file(path: Path, error: type[QuorumError] = ArchiveError) -> None:
     """Raise `error` if anything is at a path, for a file that replaces none."""
     if os.path.lexists(path):
-        raise _refusal(path, "already exists", error)
+        raise _refusal(path, "already exists", "choose another name, or move it away", error)
 
 
-def _refusal(path: Path, loss: str, error: type[QuorumError], otherwise: str = _MOVE) -> QuorumError:
-    return error(f"{path}: {loss}; choose another name, or {otherwise}", code="would_overwrite", path=str(path))
+def _refusal(path: Path, loss: str, remedy: str, error: type[QuorumError]) -> QuorumError:
+    return error(f"{path}: {loss}; {remedy}", code="would_overwrite", path=str(path))
 
 
 def loss_of_file(path: Path, *, content: bytes | None = None, recipe: str = "") -> str:

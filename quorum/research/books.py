@@ -55,7 +55,7 @@ def changed_settings(
         if place in stated:
             raise BookError(f"{place} is also in `params`; keep one")
     if rule is not None:
-        data = with_values(data, {"strategy.rule": _rule_setting(rule)})
+        data = with_values(data, {"strategy.rule": _rule_setting(rule, data, path.parent)})
     if params is not None:
         data = after_change(_merged(data, {"strategy": {"with": plain(params)}}), ["strategy.with"])
     sections = {name: value for name, value in changes.items() if "." not in name and name != "instruments"}
@@ -101,14 +101,19 @@ def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:
     )
 
 
-def _rule_setting(rule: object) -> Code | str:
+def _rule_setting(rule: object, data: dict[str, Any], folder: Path) -> Code | str:
     """Return the argument `rule` as a book states it. A file is relative to the working directory, not to the book."""
     if callable(rule):
         return code_of(rule)
     if not isinstance(rule, str | PathLike):
         raise BookError("rule must be a function, a .py file, or a rule of the library")
     name = str(fspath(rule))
-    return str(Path(name).resolve()) if name.endswith(".py") else name
+    if not name.endswith(".py"):
+        return name
+    match data:
+        case {"strategy": {"rule": str(stated)}} if (folder / stated).resolve() == Path(name).resolve():
+            return stated
+    return str(Path(name).resolve())
 
 
 def _merged(old: Any, new: Any) -> Any:

@@ -332,7 +332,7 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
 def _for_rule(data: dict[str, Any], rule: object) -> dict[str, Any]:
     """Return a book's parsed YAML without its rule's parameters, if another rule is about to replace that.
 
-    A file with the same name is the next version of the rule, and gets them.
+    The same file may have been edited. It is the next version of the rule, and gets them.
     """
     strategy = data.get("strategy")
     if rule is None or not (isinstance(strategy, dict) and strategy.get("with")):
@@ -343,9 +343,9 @@ def _for_rule(data: dict[str, Any], rule: object) -> dict[str, Any]:
 
 
 def _name_of(rule: object) -> str:
-    """Return the name of a rule that is given by its name, its path, its code, or its code as a run has stored it."""
+    """Return what names a rule, which is given as in a book's file, as code, or as a run has stored its code."""
     file = rule.get("file") if isinstance(rule, dict) else getattr(rule, "file", rule)
-    return str(file).replace("\\", "/").rpartition("/")[2].removesuffix(".py")
+    return str(file).removeprefix("./")
 
 
 def _steps(data: dict[str, Any], path: str) -> list[str]:

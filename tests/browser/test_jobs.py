@@ -129,6 +129,29 @@ def test_a_refused_sweep_names_its_row_and_another_browser_finds_its_form(
     assert Path("runs/held/sweep.csv").is_file()
 
 
+def test_an_unfinished_sweep_says_so_and_is_resumed_with_its_goal(toy: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    toy.get_by_label("Vary", exact=True).select_option("cash")
+    toy.get_by_label("Rank by").select_option("profit_factor")
+    toy.get_by_label("The best must meet").fill("trades > 1, sharpe > -9")
+    toy.get_by_text("Commands of the other buttons").wait_for()
+    expect(card(toy, "Run")).to_contain_text(
+        "--rank-by=profit_factor '--constraint=trades > 1' '--constraint=sharpe > -9'"
+    )
+
+    assert quorum("new", "cut.yaml", "--rule=rsi_reversion", "--archive=archives/toy").code == 0
+    monkeypatch.setattr("quorum.research.experiments.sweep_runner.conclude", interrupt)
+    assert quorum("sweep", "cut.yaml", "--vary=cash=20000,30000", "--rank-by=turnover").code == 130
+    visit(toy, "books")
+    expect(toy.get_by_text("unfinished sweep")).to_be_visible()
+    visit(toy, "study", study="study:cut-sweep")
+    press(toy, "Resume")
+    expect(card(toy, "Could it be luck?")).to_be_visible()
+    expect(toy.get_by_role("columnheader", name="turnover")).to_be_visible()
+
+
 def test_the_outcome_arrives_after_a_lost_connection(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

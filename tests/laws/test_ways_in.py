@@ -151,6 +151,17 @@ def test_another_file_gets_none_of_the_old_rules_parameters() -> None:
     assert python.Run("replayed").book.strategy.settings == {}
 
 
+def test_the_edited_file_of_a_rule_keeps_its_parameters() -> None:
+    write_book(market_of(1, instruments=1, has_texts=False), without=("rule", "voters"))
+    book = yaml.safe_load(Path(BOOK).read_text())
+    strategy = book.get("strategy", {}) | {"rule": "mine.py", "with": {"fast.period": 3, "slow.period": 7}}
+    Path(BOOK).write_text(yaml.safe_dump(book | {"strategy": strategy}))
+    succeed("replay", BOOK, "--no-report", "--out=original")
+    Path("mine.py").write_text(Path("mine.py").read_text() + "# Edited.\n")
+    succeed("replay", "original", "--rule=mine.py", "--out=what-if")
+    assert outcome_of("what-if") == outcome_of("original") == by_python(Change("strategy.rule", "mine.py"))
+
+
 def _ignoring_the_period(patch: pytest.MonkeyPatch) -> Callable[[Change], Outcome]:
     sources = matrix_file._sources
     patch.setattr(matrix_file, "_sources", lambda *given: replace(sources(*given), start_ns=None, end_ns=None))

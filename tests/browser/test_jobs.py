@@ -141,7 +141,7 @@ def test_an_unfinished_sweep_says_so_and_is_resumed_with_its_goal(toy: Page, mon
         "--rank-by=profit_factor '--constraint=trades > 1' '--constraint=sharpe > -9'"
     )
 
-    assert quorum("new", "cut.yaml", "--rule=rsi_reversion", "--archive=archives/toy").code == 0
+    assert quorum("new", "cut.yaml", "--rule=rsi_reversion", f"--archive={next(Path('archives').iterdir())}").code == 0
     monkeypatch.setattr("quorum.research.experiments.sweep_runner.conclude", interrupt)
     assert quorum("sweep", "cut.yaml", "--vary=cash=20000,30000", "--rank-by=turnover").code == 130
     visit(toy, "books")

@@ -141,12 +141,11 @@ def test_an_unfinished_sweep_says_so_and_is_resumed_with_its_goal(toy: Page, mon
         "--rank-by=profit_factor '--constraint=trades > 1' '--constraint=sharpe > -9'"
     )
 
-    assert quorum("new", "cut.yaml", "--rule=rsi_reversion", f"--archive={next(Path('archives').iterdir())}").code == 0
     monkeypatch.setattr("quorum.research.experiments.sweep_runner.conclude", interrupt)
-    assert quorum("sweep", "cut.yaml", "--vary=cash=20000,30000", "--rank-by=turnover").code == 130
+    assert quorum("sweep", "toy.yaml", "--vary=cash=20000,30000", "--rank-by=turnover").code == 130
     visit(toy, "books")
     expect(toy.get_by_text("unfinished sweep")).to_be_visible()
-    visit(toy, "study", study="study:cut-sweep")
+    visit(toy, "study", study="study:toy-sweep")
     press(toy, "Resume")
     expect(card(toy, "Could it be luck?")).to_be_visible()
     expect(toy.get_by_role("columnheader", name="turnover")).to_be_visible()

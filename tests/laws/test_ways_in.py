@@ -18,6 +18,7 @@ from msgspec.structs import replace
 import quorum as python
 from quorum.api.work.drafts import BookDraft, Planner
 from quorum.api.work.workspace import Workspace
+from quorum.books.overrides import assignments, variations
 from quorum.cli.backtest import sweep as sweep_command
 from quorum.replay.process_pool import GradualPool
 from quorum.research import books
@@ -25,6 +26,7 @@ from quorum.research.experiments import matrix_file, trade_log
 from quorum.runs.study import Study
 from quorum.strategies.library import library
 from tests.support.cli.commands import quorum
+from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.laws.drawn import Market, Outcome, book_of, market_of, outcome_of, write_archive
 from tests.support.tiers import sized
 
@@ -160,6 +162,29 @@ def test_the_edited_file_of_a_rule_keeps_its_parameters() -> None:
     Path("mine.py").write_text(Path("mine.py").read_text() + "# Edited.\n")
     succeed("replay", "original", "--rule=mine.py", "--out=what-if")
     assert outcome_of("what-if") == outcome_of("original") == by_python(Change("strategy.rule", "mine.py"))
+
+
+def test_the_answers_in_the_books_cassette_vote_in_every_way() -> None:
+    market = market_of(1, is_daily=True, instruments=1, has_texts=False)
+    write_book(market, having=("voters",), without=("period", "execution", "breakers"))
+    with stub_model() as stub:
+        book = yaml.safe_load(Path(BOOK).read_text())
+        book["analysts"] |= {"models": ["one"], "every_min": 20 * market.bar_min}
+        book |= {
+            "models": {"one": {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url}},
+            "replay": {"cassette": "answers"},
+        }
+        Path(BOOK).write_text(yaml.safe_dump(book))
+        succeed("models", "record", BOOK, "--yes")
+        paid_for = stub.calls
+        check(Change("cash", 250_000), (by_python, by_sweep, by_matrix))
+        assert stub.calls == paid_for > 0
+
+
+@pytest.mark.parametrize("symbol", ["ES=F", "EURUSD=X", "BRK.B"])
+def test_a_path_may_name_any_instrument(symbol: str) -> None:
+    path = f"instruments.{symbol}.lot_size"
+    assert (assignments([f"{path}=2"]), variations([f"{path}=1,2"])) == ({path: 2}, {path: [1, 2]})
 
 
 def _ignoring_the_period(patch: pytest.MonkeyPatch) -> Callable[[Change], Outcome]:

@@ -72,6 +72,15 @@ class Outliers(msgspec.Struct, frozen=True):
     """Time of the first spike."""
 
 
+class ExampleRow(msgspec.Struct, frozen=True):
+    """A stored row, for the user to compare with the file. Times are in UTC."""
+
+    key: str
+    time: str
+    content: str
+    known_at: str
+
+
 class ImportReport(msgspec.Struct, kw_only=True):
     """The report on importing one kind of data from one source: rows read, rows dropped, gaps and outliers."""
 
@@ -91,6 +100,14 @@ class ImportReport(msgspec.Struct, kw_only=True):
     """What the source itself calls the instrument, if it names one."""
     separator: str = ""
     """That of a CSV file."""
+    encoding: str = ""
+    """That of a text file, unless it is UTF-8."""
+    stated_kind: str = ""
+    options: list[str] = []
+    """The first word and the options with which `quorum import` would read the file alike, as far as it has options."""
+    left_out: list[str] = []
+    """The columns that have values, and were not used."""
+    examples: list[ExampleRow] = []
     lines: dict[str, int] = {}
     """Number of the lines of a CSV file or a sheet, by what they hold, such as `rows`, `header` or `empty`."""
     rows_read: int = 0

@@ -1,5 +1,7 @@
 """`quorum import`: imports market data and texts from other formats into an archive, and reports faults in them."""
 
+import os
+import shlex
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -23,13 +25,15 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.archive.import_report import ImportReport
+    from quorum.archive.import_report import ExampleRow, ImportReport
     from quorum.importers.files.reading import Kind
     from quorum.importers.files.settings import ImportSettings
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
 MAX_NAMED = 5
+MAX_COLUMNS = 50
+"""Number of left-out columns that are printed. The stored report has all."""
 
 
 EXAMPLES = """
@@ -65,7 +69,9 @@ InstrumentId = Annotated[
 Maps = Annotated[
     list[str] | None,
     typer.Option(
-        "--map", help="Say which column holds a field, by the column's name or number, as in close=Last. Repeatable."
+        "--map",
+        help="Say which column holds a field, by the column's name or number, as in close=Last, or that none does, as in"
+        " volume=. Repeatable.",
     ),
 ]
 ClockSkew = Annotated[
@@ -87,7 +93,8 @@ def import_(
     maps: Maps = None,
     interval: Annotated[str, typer.Option(help="Bar length, such as 15s, 1m, 4h or 1d.")] = "",
     time_is: Annotated[
-        Literal["auto", "open", "close"], typer.Option(help="Whether a bar's timestamp marks its open or its close.")
+        Literal["auto", "open", "close"],
+        typer.Option(help="Whether a timestamp marks the start or the end of its bar or period."),
     ] = "auto",
     time_format: Annotated[
         str, typer.Option(help="Format of unusual or ambiguous timestamps, such as '%m/%d/%Y %H:%M'.")
@@ -152,8 +159,9 @@ def import_(
     asks about anything that a file leaves open. It also prints and stores each instrument's definition, such as its
     currency and exchange. Use --define to correct that.
 
-    A report counts dropped rows, duplicates, gaps, outliers and clock skew. It is printed, and saved as JSON in the
-    archive's folder `_reports`.
+    A report shows three stored rows with the time at which each is known, and the command that states how the file was
+    read. To correct the reading, change that command. The report also counts dropped rows, duplicates, gaps, outliers and
+    clock skew, and is saved as JSON in the archive's folder `_reports`.
 
     A new version of a file replaces only the period that it covers, and earlier rows before and after it stay. Empty
     files are skipped. All files in one command should come from the same source. Nothing is written if a file is
@@ -170,7 +178,7 @@ def import_(
         key=key,
         source=source,
         symbol=symbol,
-        mapping={ours.strip(): theirs for ours, theirs in pairs("--map", maps, "OURS=THEIRS").items()},
+        mapping=_mapping(maps),
         time_format=time_format,
         time_is=time_is,
         decimal=decimal or "",
@@ -210,8 +218,16 @@ def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings)
                 raise
             tell(str(missing))
             answer = typer.prompt(missing.option, err=True).strip()
-            value = parse_interval(answer) if missing.field == "interval_ns" else answer
-            settings = replace(settings, **{missing.field: value})
+            if missing.field == "mapping":
+                settings = replace(settings, mapping=settings.mapping | _mapping([answer]))
+            elif missing.field == "interval_ns":
+                settings = replace(settings, interval_ns=parse_interval(answer))
+            else:
+                settings = replace(settings, **{missing.field: answer})
+
+
+def _mapping(entries: list[str] | None) -> dict[str, str]:
+    return {ours.strip(): theirs for ours, theirs in pairs("--map", entries, "OURS=THEIRS", ".*").items()}
 
 
 def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *, dry: bool, as_json: bool) -> None:
@@ -231,13 +247,18 @@ def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *
                 say(_line(report), *(f"  {x}" for x in findings))
             else:
                 print_table((), _rows(report), f"{report.source}: {report.kind}")
-                say(_fate(report, into, dry=dry))
+                if report.examples:
+                    print_table(("key", "time", "stored", "known at"), map(_example_cells, report.examples))
+                say("read as:", f"  {_command(report, into)}", _fate(report, into, dry=dry))
             if report.rows_read and not report.rows_kept and not report.rows_outside:
                 raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
     warn(*_warnings(reports), *_mixed_lengths(reports, into), *_unpriced(reports, into))
     if len(files) > MAX_TABLES and not as_json:
-        for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
+        for note, count in Counter(note for report in reports for note in _remarks(report)).most_common(2 * MAX_NAMED):
             say(f"note on {count:,} of the files: {note}")
+        readings = Counter(shlex.join(report.options) for report in reports if report.options)
+        for options, count in readings.most_common(MAX_NAMED):
+            say(f"{count:,} of the files were read with: {options}")
         say(_sum(reports, into, dry=dry))
     if not as_json:
         print_definitions({key: facts for report in reports for key, facts in (report.instruments or {}).items()})
@@ -304,8 +325,8 @@ def _unpriced(reports: list[ImportReport], into: Path) -> Iterator[str]:
                 )
 
 
-def _shortened(names: list[str]) -> str:
-    return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else "")
+def _shortened(names: list[str], most: int = MAX_NAMED) -> str:
+    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
 
 
 def _skew(text: str) -> int | Literal["auto"]:
@@ -349,8 +370,30 @@ def _line(report: ImportReport) -> str:
 
 def _record_of(report: ImportReport, findings: list[str]) -> Imported:
     content = _recognized(report) if report.rows_read else "empty"
-    notes = [*findings, *report.notes]
+    examples = (f"{row.content} is known at {row.known_at}" for row in report.examples[:1])
+    notes = [*findings, *_remarks(report), *examples]
     return Imported(report.source, content, report.rows_kept, report.rows_dropped, report.first, report.last, notes)
+
+
+def _remarks(report: ImportReport) -> list[str]:
+    left_out = [f"columns left out: {_left_out(report)}"] if report.left_out else []
+    return [*left_out, *report.notes]
+
+
+def _left_out(report: ImportReport) -> str:
+    return _shortened(report.left_out, MAX_COLUMNS)
+
+
+def _example_cells(row: ExampleRow) -> tuple[str, ...]:
+    return row.key, row.time, row.content, row.known_at
+
+
+def _command(report: ImportReport, into: Path) -> str:
+    """Return the command that reads a source's file as this import did, quoted for a shell."""
+    file = os.path.normpath(into / report.path)
+    file = f"./{file}" if file.startswith("-") else file
+    words = ["quorum", "import", *filter(None, [report.stated_kind]), file, "--into", str(into), *report.options]
+    return "".join(letter if letter.isprintable() else "?" for letter in shlex.join(words))
 
 
 def _recognized(report: ImportReport) -> str:
@@ -389,6 +432,8 @@ def _rows(report: ImportReport) -> Iterator[tuple[str, str]]:
         "rows",
         f"{report.rows_read:,} read{copies}, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}",
     )
+    if report.left_out:
+        yield "left out", _left_out(report)
     for reason, dropped in report.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
     if report.widened:

@@ -13,7 +13,7 @@ from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.clues import shared_calendar
 from quorum.importers.files.column_mapping import Picked
 from quorum.importers.files.column_types import sample
-from quorum.importers.files.settings import MissingOptionError, missing_column
+from quorum.importers.files.settings import MAX_INTERVAL_NS, MissingOptionError, missing_column
 from quorum.importers.files.timestamps import (
     ROUND_NS,
     SATURDAY,
@@ -159,15 +159,16 @@ def _interval(at: Ints, places: Ints, steps: Ints, batch: ImportBatch) -> int:
             )
         return batch.settings.interval_ns
     if not step and places.any() and not (at % NS_PER_DAY).any():
-        batch.note("one date for many symbols: the bars are taken as daily (--interval)")
-        return NS_PER_DAY
+        step = NS_PER_DAY  # one date for many symbols
     if not step or step % NS_PER_S:
         problem = f"the bars are {step / NS_PER_S:g} s apart" if step else "the length of a single bar is unknown"
         raise MissingOptionError(problem, "interval_ns", "1m, 4h, 1d or another")
+    if step <= MAX_INTERVAL_NS:
+        batch.propose(interval_ns=step)
     return step
 
 
-def _is_close(batch: ImportBatch, words: tuple[str, str], *, is_shown: bool) -> bool:
+def _is_close(batch: ImportBatch, *, is_shown: bool) -> bool:
     """Return whether bars are dated by their end, as set or else as the file shows."""
     batch.used.add("time_is")
     if batch.settings.time_is != "auto":
@@ -176,13 +177,13 @@ def _is_close(batch: ImportBatch, words: tuple[str, str], *, is_shown: bool) -> 
         raise MissingOptionError(
             f"may be from {batch.vendor.name}", "time_is", "close for the first, open for the second"
         )
-    batch.note(f"a bar's time is taken as its {words[is_shown]} (--time-is)")
+    batch.propose(time_is="close" if is_shown else "open")
     return is_shown
 
 
 def _around(at: Ints, batch: ImportBatch, *, is_close: bool) -> tuple[Ints, Ints]:
     interval_ns = batch.report.interval_ns
-    if _is_close(batch, ("open", "close"), is_shown=is_close):
+    if _is_close(batch, is_shown=is_close):
         at = -(-at // NS_PER_S) * NS_PER_S - interval_ns  # some end at 59.999
     return at, at + interval_ns
 
@@ -229,10 +230,12 @@ def _days(picked: Picked, stated: WrittenTimes, batch: ImportBatch, subject: Row
             at = in_utc(stated, batch, subject).to_numpy()
             return _around(at, batch, is_close=batch.vendor.dates_close)
         dates += ahead * NS_PER_DAY
-    batch.note("each bar is stored under its date, as that day in UTC")
     if interval_ns == NS_PER_DAY:
         return dates, dates + NS_PER_DAY
-    return _periods(dates, batch, may_begin_friday=subject.is_coin or "adjusted_close" in picked)
+    periods = _periods(dates, batch, may_begin_friday=subject.is_coin or "adjusted_close" in picked)
+    if batch.reading.time_is == "close" and not stated.are_dates:  # the option would make moments of the dates
+        batch.propose(time_is="auto")
+    return periods
 
 
 def _days_to_session(at: Ints, interval_ns: int) -> int | None:
@@ -280,7 +283,7 @@ def _periods(dates: Ints, batch: ImportBatch, *, may_begin_friday: bool) -> tupl
     months = round(interval_ns / MONTH_NS) if interval_ns >= 4 * WEEK_NS and not is_even else 0
     ends_weeks = interval_ns == WEEK_NS and fridays > 1 / 2 and not (may_begin_friday and fridays == 1)
     ends_months = bool(months) and _are_in_another_month(dates, MOST_DAYS_CLOSED)
-    is_close = _is_close(batch, ("first day", "last day"), is_shown=bool(ends_weeks or ends_months))
+    is_close = _is_close(batch, is_shown=bool(ends_weeks or ends_months))
     if ends_months if is_close else months and _are_in_another_month(dates, -MOST_DAYS_CLOSED - 1):
         first = _months(dates) - np.timedelta64(months - 1 if is_close else 0, "M")
         after = first + np.timedelta64(months, "M")

@@ -1,19 +1,22 @@
 """A batch: the rows of one kind from one source, on their way from a file into the archive."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec.structs import replace
 
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.import_report import NAMED_BARS, ImportReport
 from quorum.archive.instrument_definition import Facts
-from quorum.connectors.external_data import utc
+from quorum.connectors.external_data import printable, utc
+from quorum.importers.files.column_names import plain
 from quorum.importers.files.column_types import is_text, strings
 from quorum.importers.files.raw_tables import NO_ROWS, ROW
+from quorum.importers.files.reading import UNSTATED, Reading
 from quorum.importers.files.settings import ImportSettings
 from quorum.importers.files.vendors import UNKNOWN, Vendor
 from quorum.importers.instruments.evidence import Clues
@@ -66,6 +69,41 @@ class ImportBatch:
     """Whether nothing shows that zone; see `ImportSettings.may_assume_utc`."""
     used: set[str] = field(default_factory=set)
     """Fields of `ImportSettings` that the reader had a use for, or found true; see `idle_options`."""
+    reading: Reading = field(init=False)
+    """What the user has stated, and what has been proposed so far for the rest."""
+    is_reshaped: bool = False
+    """Whether the file's columns have become rows, so that no option can name the table's columns."""
+    _proposed: set[str] = field(default_factory=set, init=False)
+
+    def __post_init__(self) -> None:
+        """Begin with the reading that the user has stated."""
+        self.reading = self.settings
+
+    def propose(self, **options: object) -> None:
+        """Complete the reading by guesses, except where the user has stated it.
+
+        An option applies to the whole file. It stays out of the reading if two columns get different guesses, or if
+        one guess is the default, by which the caller says that no value of the option would read the file alike.
+        """
+        for name, guess in options.items():
+            default = getattr(UNSTATED, name)
+            if getattr(self.settings, name) == default:
+                is_contradicted = name in self._proposed and getattr(self.reading, name) != guess
+                self.reading = replace(self.reading, **{name: default if is_contradicted else guess})
+                self._proposed.add(name)
+
+    def propose_mapping(self, named: Mapping[str, str]) -> None:
+        """Complete the reading by the file's column for each field. One that is called like its field needs no option."""
+        renamed = {ours: name for ours, name in named.items() if plain(name) != ours and name.isprintable()}
+        self.reading = replace(self.reading, mapping=renamed | self.reading.mapping)
+
+    def leave_out(self, columns: Mapping[str, pa.ChunkedArray]) -> None:
+        """Name in the report the file's columns that are not stored, unless they are empty."""
+        self.report.left_out += [printable(name) for name, cells in columns.items() if cells.null_count < len(cells)]
+
+    def for_trial(self) -> ImportBatch:
+        """Return a batch with the same options, in which reading a column leaves no trace in this one."""
+        return ImportBatch(self.settings, self.report.sibling(""), vendor=self.vendor)
 
     @property
     def kind(self) -> str:
@@ -178,4 +216,5 @@ def shifted(batch: ImportBatch, skew_ms: int) -> ImportBatch:
     for name in TIMES[1:] if batch.timed else TIMES:
         batch.table = set_column(batch.table, name, pc.add(batch.table[name], skew_ms * NS_PER_MS))
     batch.report.clock_skew_ms = skew_ms
+    batch.propose(clock_skew_ms=skew_ms)
     return batch

@@ -1,4 +1,4 @@
-"""The names that files give their columns. To recognize another name, add it here."""
+"""The names that files give their columns. A column with another name is the user's to state with `--map`."""
 
 import re
 from collections import defaultdict
@@ -74,6 +74,8 @@ _TEXTS = {
     "key": text_names.KEY,
     "url": text_names.URL,
 }
+EX_DATES = tuple("ex_date ex_dividend_date exdate effective_date execution_date ts".split())
+"""Names that leave no doubt which of a corporate action's dates a column has."""
 _NAMES = {
     "bars": _MARKET | _BARS,
     "quotes": {
@@ -100,7 +102,7 @@ _NAMES = {
         "rate": "rate funding_rate fundingrate last_funding_rate",
     },
     "actions": {
-        "ts": f"ex_date ex_dividend_date exdate effective_date execution_date ts {_TIME}",
+        "ts": " ".join((*EX_DATES, _TIME)),
         "symbol": _SYMBOL,
         "action": "action action_type",
         "value": "value amount",
@@ -134,6 +136,17 @@ _NAMES = {
 }
 SYNONYMS = {kind: {field: tuple(names.split()) for field, names in fields.items()} for kind, fields in _NAMES.items()}
 """Known names of each column by kind, as `plain` writes them, most likely first. `ts` is the time of the event."""
+REQUIRED = {
+    "bars": OHLC,
+    "quotes": ("bid", "ask"),
+    "trades": ("price", "size"),
+    "funding": ("rate",),
+    "news": ("title",),
+    "tweets": ("text",),
+    "actions": ("action",),
+    "series": (),
+}
+"""Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 CLOCK = "time_of_day"
 """Field that completes a `ts` which has only the date."""
 ZONE = "timezone"

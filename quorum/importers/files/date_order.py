@@ -15,7 +15,7 @@ LAST_YEAR = 2261
 MONTHS_PER_YEAR = 12
 MANY_DATES = 20
 """Number of different dates from which being sorted is no chance."""
-_FORMATS = {"ymd": "%Y/%m/%d", "dmy": "%d/%m/%Y", "mdy": "%m/%d/%Y"}
+FORMATS = {"ymd": "%Y/%m/%d", "dmy": "%d/%m/%Y", "mdy": "%m/%d/%Y"}
 
 
 class Days(NamedTuple):
@@ -41,7 +41,7 @@ def days_of(parts: tuple[Ints, Ints, Ints], form: DateForm, told: str, example: 
         return _periods(parts[0], np.maximum(parts[1], form.months == MONTHS_PER_YEAR), form.months), ""
 
     # Year, day and month is no country's order, so it needs the user's word.
-    orders = [told] if told in form.orders else [order for order in form.orders if order in _FORMATS]
+    orders = [told] if told in form.orders else [order for order in form.orders if order in FORMATS]
     readings = {order: _days(*(parts[order.index(role)] for role in "ymd")) for order in orders}
     if len(orders) == 1:
         order = orders[0]
@@ -74,7 +74,7 @@ def _only_plausible(readings: dict[str, Days], example: str) -> str:
     if len({days.first[are_dates].tobytes() for days in fitting.values()}) == 1:
         return next(iter(fitting))
     problem = "can be read in several ways" if fitting else "do not all fit one order of day and month"
-    formats = " or ".join(_FORMATS[order] for order in fitting or readings)
+    formats = " or ".join(FORMATS[order] for order in fitting or readings)
     raise MissingOptionError(f"dates such as {printable(example)} {problem}", "time_format", formats)
 
 

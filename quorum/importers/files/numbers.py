@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Mask
+from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_types import floats, is_text, mostly, sample, strings
@@ -87,8 +88,8 @@ def _values(cells: pa.Array, batch: ImportBatch, *, may_group: bool) -> pa.Chunk
     formatted = floats(pa.chunked_array([text]))
     if mark == ".":
         formatted = pc.coalesce(plain, formatted)
-    if mark != "." or formatted.null_count < plain.null_count:
-        batch.note(f"formatted numbers: {mark!r} is the decimal mark; currency signs and grouping are ignored")
+    if "decimal" in batch.used and (mark != "." or formatted.null_count < plain.null_count):
+        batch.propose(decimal="" if batch.kind in TEXT_KINDS else mark)  # each of their counts is read alone
     if percentages := cells.filter(pc.and_(pc.ends_with(bare, "%"), fits[mark])):
         batch.note(f"percentages such as {printable(percentages[0].as_py())} are stored as fractions of 1")
     return pc.coalesce(fractions, formatted)

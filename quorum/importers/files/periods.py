@@ -29,8 +29,8 @@ _LABEL_COLUMN = re.compile(r"period|frame|freq|quarter|duration|dimension|type|r
 _ANY_LABEL = rf"(?i)^\s*({'|'.join(_LABELS.values())})\s*$"
 
 
-def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: ImportBatch) -> pa.Array:
-    """Return a label for the reporting period, such as a quarter, that each row of financial statements covers.
+def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: ImportBatch) -> tuple[pa.Array, str]:
+    """Return a label for the period, such as a quarter, that each row of statements covers, and the column that tells.
 
     It is derived from a column of start dates or of labels among `others`, and is null if there is none. `ends_ns` has
     the periods' ends. Raises ArchiveError at an unknown label among known ones.
@@ -45,8 +45,8 @@ def periods(others: Picked, ends_ns: pa.ChunkedArray, batch: ImportBatch) -> pa.
         if any(labels):
             found = ", ".join(sorted(set(filter(None, labels))))
             batch.note(f"each period is a series of its own, by {printable(name)}: names end in {printable(found)}")
-            return pa.array(labels, pa.string())
-    return pa.nulls(len(ends_ns), pa.string())
+            return pa.array(labels, pa.string()), name
+    return pa.nulls(len(ends_ns), pa.string()), ""
 
 
 def _by_start(starts: pa.ChunkedArray, ends_ns: pa.ChunkedArray) -> list[str | None]:

@@ -51,6 +51,9 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
         yield from ((option, value) for option, value in values.items() if value)
 
 
+UNSTATED = Reading()
+
+
 def shared_reading(readings: Sequence[Reading]) -> Reading:
     """Return what the readings of a file's tables, such as its sheets, agree on. An option applies to all of them."""
     first, *others = map(msgspec.structs.asdict, readings)

@@ -23,6 +23,7 @@ from quorum.importers.files.binance import is_recording, read_binance
 from quorum.importers.files.clues import of_file
 from quorum.importers.files.column_mapping import pick
 from quorum.importers.files.corporate_actions import actions_of, filled, listed_actions, opening_dividends
+from quorum.importers.files.example_rows import example_rows
 from quorum.importers.files.file_names import ENDINGS, has_funding_candles, has_reference_prices, named_symbol
 from quorum.importers.files.import_checks import Vetting
 from quorum.importers.files.lean import is_lean, is_lean_actions, lean_actions, pick_lean
@@ -38,6 +39,7 @@ from quorum.importers.files.raw_tables import (
     remarks_of,
     without_placeholders,
 )
+from quorum.importers.files.reading import shared_reading
 from quorum.importers.files.row_statistics import measure_instruments
 from quorum.importers.files.row_validation import examine
 from quorum.importers.files.series import series_batch
@@ -224,8 +226,14 @@ def _are_nameless_actions(path: Path, batches: list[ImportBatch]) -> bool:
 
 def _examined(batches: list[ImportBatch], skew_ms: int) -> list[Source]:
     sources = [examined(shifted(batch, skew_ms)) for batch in batches]
-    for batch in batches:
+    for batch, source in zip(batches, sources, strict=True):
         measure_instruments(batch)
+        batch.report.examples = example_rows(batch.kind, source.rows)
+    if batches:
+        reading = shared_reading([batch.reading for batch in batches])
+        for batch in batches:
+            batch.report.stated_kind = "" if reading.kind == "auto" else reading.kind
+            batch.report.options = batch.settings.command_words(reading)
     return sources
 
 
@@ -272,6 +280,7 @@ def read_batches(path: Path, root: Path, settings: ImportSettings) -> list[Impor
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):
                 raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")  # noqa: TRY301
+            batch.propose(kind=topic, encoding=batch.report.encoding)
     except ArchiveError as error:
         error.in_file(path)
         raise
@@ -304,6 +313,7 @@ def _batches(path: Path, member: str, data: bytes | Sheet, batch: ImportBatch) -
         )
     if has_funding_candles(path.name) and (rates := {"open", "2"} & set(table.column_names)):
         table = pa.table({"date": table[0], "rate": table[rates.pop()], ROW: table[ROW]})
+        batch.is_reshaped = True
     batch.told = of_file(path, table, batch)
     picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
     if batch.kind == "actions":

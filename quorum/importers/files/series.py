@@ -36,12 +36,19 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     shared = {ROW: picked[ROW], "key": keys} | event_times(written, batch, RowInstruments(np.zeros(count, np.int64)))
     cells = {name.removeprefix(OTHER): each for name, each in picked.items() if name.startswith(OTHER)}
     batch.time_cells = pa.table({name: picked[name] for name in (ROW, "ts", "observed_at") if name in picked})
-    labels = periods(cells, shared["occurred_at"], batch)
+    labels, period_column = periods(cells, shared["occurred_at"], batch)
+    unused = {name: column for name, column in cells.items() if name != period_column}
     if "value" in picked:
         cells = {ENDINGS.sub("", batch.report.source.rpartition("/")[2]): picked["value"]}
+    numeric = _numeric_columns(cells, batch)
+    if "value" not in picked:
+        unused = {name: column for name, column in unused.items() if name not in numeric}
+        unused |= {batch.headers["name"]: picked["name"]} if "name" in picked else {}
+    batch.leave_out(unused)
+
     dropped_before = batch.report.rows_dropped
     parts = []
-    for name, values in _numeric_columns(cells, batch).items():
+    for name, values in numeric.items():
         names = strings(picked["name"]) if picked.keys() >= {"name", "value"} else pa.repeat(name, count)
         names = pc.coalesce(pc.binary_join_element_wise(names, labels, "_"), names)
         part = pa.table(shared | {"name": names, "reading": values})
@@ -70,7 +77,7 @@ def with_ids(table: pa.Table) -> pa.Table:
 
 
 def _numeric_columns(cells: Picked, batch: ImportBatch) -> Picked:
-    """Return the values of the columns that hold numbers, and name the others. Raises ArchiveError if none does."""
+    """Return the values of the columns that hold numbers. Raises ArchiveError if none does."""
     cells = {name: column for name, column in cells.items() if not _counts_rows(name, column)}
     read = numbers({name: _readable(column) for name, column in cells.items()}, batch)
     found = {}
@@ -87,8 +94,6 @@ def _numeric_columns(cells: Picked, batch: ImportBatch) -> Picked:
     if not found:
         such = f", only {', '.join(left_out[:MAX_NAMED])}" if left_out else ""
         raise missing_column(f"has no column of numbers{such}", "value")
-    if left_out:
-        batch.note(f"columns that cannot be read as numbers are left out: {', '.join(left_out)}")
     return found
 
 

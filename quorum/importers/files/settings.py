@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Container, Sequence
+from itertools import chain
 
 import msgspec
 
 from quorum.archive.import_report import ImportReport
 from quorum.archive.local_times import split_zone
+from quorum.connectors.external_data import utc
 from quorum.display.idle_options import IdleOption
 from quorum.importers.files.reading import INTERVAL_UNITS_NS, Reading
 from quorum.schemas.base import NS_PER_DAY, base_of
@@ -23,7 +25,7 @@ _OPTIONAL = {
     "symbol": ("--symbol", "files with a column of symbols, which --map symbol=COLUMN can name"),
     "mapping": ("--map", "tables"),
     "time_format": ("--time-format", "times that are text"),
-    "time_is": ("--time-is", "bars, except daily ones that have only a date"),
+    "time_is": ("--time-is", "series with dates, and bars except daily ones that have only a date"),
     "decimal": ("--decimal", "prices and sizes that are text with a point or a comma"),
     "tz": ("--tz", "times of day without a zone, not for Unix times or the dates of bars"),
     "interval_ns": ("--interval", "bars"),
@@ -67,6 +69,25 @@ class ImportSettings(Reading, frozen=True, kw_only=True):
     end_ns: int | None = None
     """Import only rows observed before this time."""
 
+    def command_words(self, reading: Reading) -> list[str]:
+        """Return the options of `quorum import` that state a reading, and the rest of these settings."""
+        default = ImportSettings()
+        values = {
+            "--instrument": self.instrument,
+            "--symbol": self.symbol,
+            "--key": self.key,
+            "--source": self.source,
+            "--from": "" if self.start_ns is None else utc(self.start_ns),
+            "--to": "" if self.end_ns is None else utc(self.end_ns),
+            "--max-lost-pct": "" if self.max_lost_pct == default.max_lost_pct else f"{self.max_lost_pct:.15g}",
+        }
+        options = [
+            *reading.options(),
+            *((option, value) for option, value in values.items() if value),
+            *(("--define", f"{fact}={value}") for fact, value in self.define.items()),
+        ]
+        return [*chain.from_iterable(options), *["--keep-suspicious"] * self.keep_suspicious]
+
 
 class MissingOptionError(ArchiveError):
     """An import needs an option for something that the file does not reveal.
@@ -77,9 +98,8 @@ class MissingOptionError(ArchiveError):
     def __init__(self, problem: str, field: str, examples: str, choices: tuple[str, ...] = ()) -> None:
         """`field` is that of `ImportSettings`. `examples` are possible values in words, and `choices` all of them."""
         option = _OPTIONAL[field][0]
-        super().__init__(
-            f"{problem}; set {option}: {examples}", problem=problem, option=option.removeprefix("--"), examples=examples
-        )
+        remedy = f"set {option} {examples}" if field == "mapping" else f"set {option}: {examples}"
+        super().__init__(f"{problem}; {remedy}", problem=problem, option=option.removeprefix("--"), examples=examples)
         self.field = field
         self.examples = examples
         self.choices = choices

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_names import SYNONYMS, plain
 from quorum.importers.files.column_types import is_text, mostly, sample, strings
@@ -59,34 +58,35 @@ def with_dates_down(table: pa.Table, batch: ImportBatch) -> pa.Table:
 
     others = [name for name in names if name not in dates and table[name].null_count < len(table)]
     labels = [name for name in others if not mostly(table[name], r"^\W*\d[\d\W]*\w?$") or name == names[0]]
-    if undated := [name for name in others if name not in labels]:
-        batch.note(f"columns without a date are left out: {printable(', '.join(undated))}")
-    batch.note("the dates run across, so each row is read as a series" if kind == "series" else "the dates run across")
+    identities, naming = _identities(table, labels, are_closes=kind == "bars")
+    batch.leave_out({name: table[name] for name in others if name not in naming})
+    batch.is_reshaped = True
 
-    shared = {ROW: table[ROW]} | _identities(table, labels, are_closes=kind == "bars")
+    shared = {ROW: table[ROW]} | identities
     field = "close" if kind == "bars" else "value"
     parts = (shared | {"date": pa.repeat(date, len(table)), field: strings(table[date])} for date in dates)
     return pa.concat_tables(map(pa.table, parts)).select(["date", *shared.keys() - {ROW}, field, ROW])
 
 
-def _identities(table: pa.Table, labels: list[str], *, are_closes: bool) -> dict[str, pa.Array]:
-    """Return the symbol and the name of each row's series, from the columns of its `labels`."""
+def _identities(table: pa.Table, labels: list[str], *, are_closes: bool) -> tuple[dict[str, pa.Array], list[str]]:
+    """Return the symbol and the name of each row's series, and which of the columns of `labels` they come from."""
     symbols = [name for name in labels if plain(name) in SYNONYMS["series"]["symbol"]] or labels[:are_closes]
     found = {"symbol": strings(table[symbols[0]]).combine_chunks()} if symbols else {}
     labels = [name for name in labels if name not in symbols]
     if are_closes or not labels:
-        return found
+        return found, symbols[:1]
 
     # The first label that varies is the name. A second is added if needed, as a figure's name is to its country.
     varying = [name for name in labels if len(pc.unique(table[name])) > 1] or labels
     owners = found["symbol"].to_pylist() if symbols else [""] * len(table)
     names = _cells(table[varying[0]])
+    naming = [*symbols[:1], varying[0]]
     for label in varying[1:]:
         longer = [f"{name} {more}".strip() for name, more in zip(names, _cells(table[label]), strict=True)]
-        names = (
-            longer if len(set(zip(owners, longer, strict=True))) > len(set(zip(owners, names, strict=True))) else names
-        )
-    return found | {"name": pa.array(_numbered(names, owners), pa.string())}
+        if len(set(zip(owners, longer, strict=True))) > len(set(zip(owners, names, strict=True))):
+            names = longer
+            naming.append(label)
+    return found | {"name": pa.array(_numbered(names, owners), pa.string())}, naming
 
 
 def _cells(column: pa.ChunkedArray) -> list[str]:

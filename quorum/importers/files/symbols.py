@@ -6,11 +6,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.layout import TEXT_KINDS
+from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_mapping import Picked
 from quorum.importers.files.column_types import strings
+from quorum.importers.files.currency_columns import require_pair
 from quorum.importers.files.file_names import symbol_in
 from quorum.importers.files.settings import check_instrument
 from quorum.importers.instruments.names import listing
@@ -68,8 +69,8 @@ def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.Dicti
         raise ArchiveError(f"{column.null_count:,} rows have no symbol; choose the others with --symbol")
     symbols = (column.fill_null(own) if column.null_count else column).dictionary_encode()
     names = symbols.dictionary.to_pylist()
-    if "symbol" not in picked and SYMBOL in pattern:
-        batch.note("the symbol is taken from the file's name (--instrument)")
+    if batch.kind in MARKET_KINDS and picked.keys().isdisjoint(("volume", "size")):  # a stock would have one
+        require_pair(names, batch)
     keys = [check_instrument(_id_of(name, batch.settings.instrument)) for name in names]
     is_pair = any(currency_of(name) and not listing(name)[1] for name in names) or any(
         is_coin(key) or base_of(key) in NATIONAL for key in keys

@@ -109,14 +109,16 @@ def text_columns(table: pa.Table, batch: ImportBatch) -> Named:
         named = _rest_of_time(free, table[named["ts"]]) | named
     elif not (named["url"] and kind == "tweets" and mostly(table[named["url"]], TWEET_ADDRESS)):
         raise missing_column(f"no time column among {listed}", "ts")
-    named |= _other_prose(free, named, batch)
-    if renamed := [
-        f"{field} from {printable(name)}" for field, name in named.items() if plain(name) not in (field, "")
-    ]:
-        batch.note(f"columns: {', '.join(renamed)} (--map)")
+    named |= _longest_prose(free, named)
+    named = {field: name for field, name in named.items() if name}
+
+    # A text that the user names has no stand-in.
+    unnameable = (SPARE_TEXT, "text") if SPARE_TEXT in named else ()
+    batch.propose_mapping({field: name for field, name in named.items() if field not in unnameable})
+    batch.leave_out({name: table[name] for name in table.column_names if name not in (ROW, *named.values())})
     if _called(free, ["close"]):
         batch.note("the file's prices are left out; `quorum import bars` takes them")
-    return {field: name for field, name in named.items() if name}
+    return named
 
 
 def _called(table: pa.Table, names: Iterable[str]) -> list[str]:
@@ -155,15 +157,13 @@ def _content(table: pa.Table, told: Named) -> Named:
     return {field: name for field, name in found.items() if name}
 
 
-def _other_prose(table: pa.Table, named: Named, batch: ImportBatch) -> Named:
-    """Return the longest unused column of prose as the text if there is only a title, and report the others."""
+def _longest_prose(table: pa.Table, named: Named) -> Named:
+    """Return the longest unused column of prose as the text if there is only a title."""
     unused = [name for name in _with_prose(table) if name not in named.values()]
     bodies = [
         name for name in unused if "text" not in named and not _OF_LABELS.search(name) and not _is_form(table[name])
     ]
     body = max(bodies, key=lambda name: fmean(map(len, sample(table[name]))), default="")
-    if left_out := [name for name in unused if name != body]:
-        batch.note(f"the texts in {printable(', '.join(left_out))} are left out (--map text=COLUMN)")
     return {"text": body} if body else {}
 
 

@@ -61,6 +61,7 @@ def _publication_times(picked: Picked, field: str, batch: ImportBatch) -> pa.Chu
     is_exact = _agree(exact, written.local, is_date) & (is_date | ~written.has_zone) & (not batch.settings.tz)
     if is_exact.any():
         batch.note(f"{is_exact.sum():,} times without a zone are taken from the ids of the tweets, which contain them")
+        batch.propose(tz="")  # it would overrule the ids
     written = _american_midnights_as_dates(written._replace(is_read=written.is_read & ~is_exact))
 
     written = with_zone_of_file(text_periods(written, batch), field, batch)
@@ -70,10 +71,9 @@ def _publication_times(picked: Picked, field: str, batch: ImportBatch) -> pa.Chu
             f"{is_mislabeled.sum():,} times are taken as {NEW_YORK}, because Finnhub labels the clock of"
             " MarketWatch and others as UTC; if they really are in UTC, add --tz UTC"
         )
+        batch.propose(tz="")
         written = written.in_zone(NEW_YORK, is_mislabeled, is_ordered=False)
 
-    if dated := np.count_nonzero(written.is_read & (written.length == NS_PER_DAY)):
-        batch.note(f"{dated:,} rows have only a date, and count as known when that day has ended")
     return _timestamps(np.where(is_exact, exact, written.ends().utc().fill_null(UNKNOWN).to_numpy()))
 
 
@@ -154,18 +154,18 @@ def _american_midnights_as_dates(written: WrittenTimes) -> WrittenTimes:
     return written
 
 
-def _assumed_zone(picked: Picked, written: WrittenTimes, batch: ImportBatch) -> tuple[str, str]:
-    """Return the zone of times that name none, and the reason for it. Raises MissingOptionError."""
+def _assumed_zone(picked: Picked, written: WrittenTimes, batch: ImportBatch) -> str:
+    """Return the zone of times that name none. Raises MissingOptionError."""
     if batch.vendor.zone not in ("", SERVER):
-        return batch.vendor.zone, f", as {batch.vendor.name} has them"
+        return batch.vendor.zone
 
     # Texts from East Asia are in their own zone as often as in UTC, and New York's would delay them by half a day.
     for script, zone in _ZONES_OF_SCRIPTS.items():
         if mostly(picked["title" if "title" in picked else "text"], script):
             if written.take(written.lacks_zone).are_dates:
-                return "UTC", f", whose day ends after that of {zone}"
+                return "UTC"  # its day ends after theirs
             raise MissingOptionError("its times have no zone", "tz", f"{zone}, UTC or another")
-    return assumed_zone(is_text=True), ", which delays them if they are in UTC or any other zone east of it"
+    return assumed_zone(is_text=True)
 
 
 def _times_in_ids(picked: Picked) -> Ints:

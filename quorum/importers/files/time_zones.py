@@ -35,8 +35,8 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.zones import transitions
 
 ZONE_EXAMPLES = "UTC, America/New_York, Europe/Berlin or another"
-Inference = Callable[[Ints], tuple[str, str]]
-"""Returns the zone that local times suggest, and the reason for the report. May raise MissingOptionError."""
+Inference = Callable[[Ints], str]
+"""Returns the zone that local times suggest. May raise MissingOptionError."""
 
 
 def stated_times(picked: dict[str, pa.ChunkedArray], field: str, batch: ImportBatch) -> WrittenTimes:
@@ -73,9 +73,9 @@ def times_of_rows(picked: dict[str, pa.ChunkedArray], field: str, batch: ImportB
     column = picked[field]
     clock = picked.get(CLOCK) if field == "ts" else None
     time_format = batch.settings.time_format
-    written, zone_names, assumption = read_times(column, clock, time_format=time_format, order=batch.vendor.order)
-    if assumption:
-        batch.note(assumption)
+    written, zone_names, shown_format = read_times(column, clock, time_format=time_format, order=batch.vendor.order)
+    if not pa.types.is_temporal(column.type):
+        batch.propose(time_format=shown_format)
     if clock is not None or is_spelled(column, time_format):
         batch.used.add("time_format")
     elif batch.vendor.zone == SERVER and not pa.types.is_temporal(column.type):
@@ -105,6 +105,7 @@ def with_zone_of_file(written: WrittenTimes, field: str, batch: ImportBatch) -> 
         return written
     zoned = _with_one_of(zones_of_whole_file(name), name, written, written.lacks_zone, batch)
     if not zoned.unclear_zone and not (batch.kind == "bars" and written.are_dates):
+        batch.propose(tz="")  # it would overrule the header
         batch.note(f"times are taken as {printable(name)}, as the {'header' if in_header else 'file'} says (--tz)")
     return zoned
 
@@ -114,16 +115,10 @@ def with_zone_completed(written: WrittenTimes, batch: ImportBatch, infer: Infere
     rows = written.lacks_zone
     if not rows.any():
         return written
-    if batch.settings.tz:
-        zone = batch.settings.tz
-        reason = ""
-    elif written.unclear_zone:
-        zone, reason = _settled(written, infer)
-    else:
-        zone, reason = infer(written.local[rows])
+    zone = batch.settings.tz or (_settled(written, infer) if written.unclear_zone else infer(written.local[rows]))
+    batch.propose(tz=zone)
     batch.used.add("tz")
     batch.zone = zone
-    batch.note(f"times without a zone are taken as {zone}{reason} (--tz)")
     return _in_zone(written, zone, rows, batch)
 
 
@@ -186,6 +181,7 @@ def _with_one_of(
     if zones and batch.kind in TEXT_KINDS:  # a text that comes late is merely stale
         offsets = [_in_zone(written, zone, rows, batch).offset for zone in zones]
         batch.note(f"{printable(name)} may be {' or '.join(zones)}, so the latest of these is taken (--tz)")
+        batch.propose(tz="")
         return written._replace(offset=np.minimum.reduce(offsets), has_zone=written.has_zone | rows)
     return written._replace(unclear_zone=name, possible_zones=zones)
 
@@ -194,14 +190,14 @@ def _agree(written: WrittenTimes, rows: Mask, one: str, other: str) -> bool:
     return np.array_equal(written.in_zone(one, rows).offset, written.in_zone(other, rows).offset)
 
 
-def _settled(written: WrittenTimes, infer: Inference) -> tuple[str, str]:
-    """Return the inferred zone and its reason if `unclear_zone` can mean that zone. Else raise MissingOptionError."""
+def _settled(written: WrittenTimes, infer: Inference) -> str:
+    """Return the inferred zone if `unclear_zone` can mean that zone. Else raise MissingOptionError."""
     name = printable(written.unclear_zone)
     rows = written.lacks_zone
     if not written.possible_zones:
         raise MissingOptionError(f"its time zone {name} is unknown", "tz", ZONE_EXAMPLES)
     with suppress(MissingOptionError):
-        zone, reason = infer(written.local[rows])
+        zone = infer(written.local[rows])
         if any(_agree(written, rows, zone, each) for each in written.possible_zones):
-            return zone, reason
+            return zone
     raise MissingOptionError(f"its time zone {name} has several meanings", "tz", " or ".join(written.possible_zones))

@@ -12,7 +12,7 @@ from quorum.importers.files.clock_changes import refuse_changing_clock
 from quorum.importers.files.clues import shared_calendar
 from quorum.importers.files.column_mapping import Picked
 from quorum.importers.files.column_types import times
-from quorum.importers.files.dated_periods import series_periods
+from quorum.importers.files.dated_periods import propose_periods, series_periods
 from quorum.importers.files.settings import MissingOptionError
 from quorum.importers.files.time_zones import ZONE_EXAMPLES, stated_times, with_zone_completed
 from quorum.importers.files.vendors import SERVER
@@ -69,12 +69,18 @@ def row_times(picked: Picked, batch: ImportBatch) -> RowTimes:
     if batch.kind == "series" and known.are_midnights:
         known = known._replace(length=np.maximum(known.length, NS_PER_DAY))
     if last == "ts" and batch.kind == "series":
+        propose_periods(known, _owners(picked), batch)
         known = series_periods(known, batch)
     if batch.kind != "bars" and known.length.any():
         written[last] = known.ends()
-    if batch.kind != "bars" and (known.length == NS_PER_DAY).any():
-        batch.note("dates without a time: each row counts as known when its day has ended")
     return written
+
+
+def _owners(picked: Picked) -> Ints:
+    """Return a number for the symbol of each row."""
+    if "symbol" not in picked:
+        return np.zeros(len(picked["ts"]), np.int64)
+    return np.asarray(picked["symbol"].combine_chunks().dictionary_encode(null_encoding="encode").indices, np.int64)
 
 
 def event_times(
@@ -84,7 +90,6 @@ def event_times(
 
     For bars, `closed` gives the time of occurrence.
     """
-    settings = batch.settings
     batch.received = "observed_at" in written
     batch.timed = "ts" in written
     occurred = in_utc(written["ts" if batch.timed else "observed_at"], batch, subject) if closed is None else closed
@@ -92,11 +97,8 @@ def event_times(
         batch.note("no event time in the source: occurred_at is the receive time")
     if batch.received:
         return {"occurred_at": occurred, "observed_at": in_utc(written["observed_at"], batch, subject)}
-    if settings.delay_ms or closed is None:
-        batch.note(
-            f"no receive time in the source: rows are known {settings.delay_ms or 0} ms after they occur (--delay-ms)"
-        )
-    observed = pc.add(occurred, settings.delay_ms * NS_PER_MS) if settings.delay_ms else occurred
+    delay_ms = batch.reading.delay_ms
+    observed = pc.add(occurred, delay_ms * NS_PER_MS) if delay_ms else occurred
     return {"occurred_at": occurred, "observed_at": observed}
 
 
@@ -105,8 +107,8 @@ def in_utc(written: WrittenTimes, batch: ImportBatch, subject: RowInstruments | 
     return with_zone_completed(written, batch, lambda local: _zone_shown(local, batch, subject)).utc()
 
 
-def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None) -> tuple[str, str]:
-    """Return the zone of local times, and the evidence for it. Raises MissingOptionError."""
+def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None) -> str:
+    """Return the zone of local times, by their vendor or their trading hours. Raises MissingOptionError."""
     if batch.vendor.zone == SERVER:
         raise MissingOptionError(
             f"{batch.vendor.name} writes the time of the broker's server, and not its zone",
@@ -114,19 +116,17 @@ def _zone_shown(local: Ints, batch: ImportBatch, subject: RowInstruments | None)
             "America/New_York+7 for most brokers, or another such as UTC+2 or Europe/London",
         )
     if batch.vendor.zone:
-        return batch.vendor.zone, f", as {batch.vendor.name} has them" if batch.vendor.name else ""
+        return batch.vendor.zone
     if subject is None or batch.kind == "funding":
-        return assumed_zone(is_text=False), ""
-    if zone := usual_session(local, batch.report.interval_ns)[0]:
-        return zone, ", whose trading hours they match"
-    if zone := _zone_of_exchange(local, batch):
-        return zone, ", because only then do they lie in their exchange's sessions"
+        return assumed_zone(is_text=False)
+    if zone := usual_session(local, batch.report.interval_ns)[0] or _zone_of_exchange(local, batch):
+        return zone
     if subject.is_coin or np.count_nonzero(weekdays_of(local) == SATURDAY) > len(local) / 10:
         refuse_changing_clock(local, are_bars=batch.kind == "bars")
-        return "UTC", ", as is usual for markets that never close"
+        return "UTC"  # as is usual for markets that never close
     if batch.settings.may_assume_utc:
         batch.is_zone_assumed = True
-        return assumed_zone(is_text=False), ""
+        return assumed_zone(is_text=False)
     raise MissingOptionError("its times have no zone", "tz", ZONE_EXAMPLES)
 
 

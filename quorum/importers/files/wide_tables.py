@@ -17,7 +17,9 @@ from quorum.archive.column_checks import Floats
 from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
 from quorum.importers.files.column_names import OHLC, SYNONYMS, plain
-from quorum.importers.files.column_types import mostly, sample, strings
+from quorum.importers.files.column_types import mostly, strings
+from quorum.importers.files.currency_columns import are_currencies, require_pair
+from quorum.importers.files.near_kinds import no_kind_fits
 from quorum.importers.files.numbers import is_blank, numbers
 from quorum.importers.files.raw_tables import ROW
 from quorum.importers.files.settings import missing_column
@@ -110,16 +112,19 @@ def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int,
             "close",
             "use `quorum import series`, or name a column of prices with",
         )
-    if batch.settings.kind == "auto" and (doubt := _doubt(values, step_ns, batch.report.source)):
+    require_pair(list(values), batch)
+    is_stated = batch.settings.kind != "auto" or are_currencies(list(values))
+    if not is_stated and (doubt := _doubt(values, step_ns, batch.report.source)):
+        if len(values) == 1:
+            problem = f"may not contain prices, because {printable(doubt)}"
+            raise no_kind_fits(table, {"bars": {}, "actions": {}, "funding": {}}, may_be_series=True, problem=problem)
         raise ArchiveError(
             f"may not contain prices, because {printable(doubt)}; use `quorum import bars` if each column"
             " has the closes"
             " of a symbol, or else `quorum import series`"
         )
     batch.note("each column is taken as the closes of a symbol; if they are no prices, use `quorum import series`")
-    if empty := [name for name in symbols if name not in values]:
-        named = (f"{name} ({cells[0]!r})" if (cells := sample(table[name])) else name for name in empty)
-        batch.note(f"columns without prices were left out: {printable(', '.join(named))}")
+    batch.leave_out({name: table[name] for name in table.column_names if name not in (time, ROW, *values)})
     shared = table.select([time, ROW])
     shared = shared.rename_columns(["ts", ROW]) if plain(time) in SYNONYMS["bars"]["symbol"] else shared
 

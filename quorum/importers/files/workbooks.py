@@ -11,6 +11,7 @@ from typing import NamedTuple
 from quorum.connectors.external_data import printable
 from quorum.files.size_limits import check_unpacked
 from quorum.importers.files.file_names import ENDINGS, symbol_in
+from quorum.importers.files.sheet_extents import refuse_far_cells
 from quorum.schemas.errors import ArchiveError
 
 LINE_BREAK = "\v"
@@ -34,6 +35,7 @@ def is_workbook(data: bytes, names: Sequence[str] = ()) -> bool:
 
 def sheets(data: bytes, name: str, path: Path) -> Iterator[tuple[str, Sheet]]:
     """Yield each visible sheet with a table, under a name that shows its symbol. Raises ArchiveError and OSError."""
+    refuse_far_cells(data)
     texts = dict(_texts(data, path))
     tables = [title for title, text in texts.items() if text and len(_DATED_ROW.findall(text[:100_000])) > 1]
     tables = tables or [title for title, text in texts.items() if text][:1]

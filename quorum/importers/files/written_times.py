@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.local_times import to_utc
 from quorum.importers.files.column_types import SAMPLE, integers, is_numeric, is_text, mostly, sample, strings, times
-from quorum.importers.files.date_order import MONTHS_PER_YEAR, days_of
+from quorum.importers.files.date_order import FORMATS, MONTHS_PER_YEAR, days_of
 from quorum.importers.files.settings import missing_column
 from quorum.importers.files.time_spellings import (
     ABSENT,
@@ -36,7 +36,6 @@ _COMPACT_MONTH = r"^((?:19|20)\d\d)(0[1-9]|1[0-2])$"
 _SPREADSHEET_DAY = r"^[2-5]\d{4}$"
 _SPREADSHEET_1970 = 25_569
 _CLOCK_CODES = re.compile("%[HIRTcrXs]")
-_ORDER_NAMES = {"dmy": "day/month/year", "mdy": "month/day/year"}
 
 
 class WrittenTimes(NamedTuple):
@@ -109,19 +108,19 @@ class WrittenTimes(NamedTuple):
         return self._replace(offset=offset, has_zone=self.has_zone | rows)
 
 
-class Reading(NamedTuple):
+class CellTimes(NamedTuple):
     """What the cells of a column say."""
 
     times: WrittenTimes
     zone_names: pa.Array | None = None
     """The zone that each cell names, or "". None if `times` has all the zones that the cells state."""
-    assumption: str = ""
-    """What had to be inferred, for the report."""
+    time_format: str = ""
+    """The format that states the order of day and month, if that had to be inferred."""
 
 
 def read_times(
     column: pa.ChunkedArray, clock: pa.ChunkedArray | None = None, *, time_format: str = "", order: str = ""
-) -> Reading:
+) -> CellTimes:
     """Read a column of times. Raises ArchiveError if the whole column is ambiguous or of another type.
 
     `clock` is a separate column with the time of day. `time_format` is in strptime codes, and `order` is the vendor's,
@@ -131,7 +130,7 @@ def read_times(
         days = pc.replace_substring_regex(_trimmed(column), r"[ T]00:00(:00(\.0+)?)?$", "")
         column = pc.binary_join_element_wise(days, _with_zeros(_trimmed(clock)), " ")
     if not is_spelled(column, time_format):
-        return Reading(_typed(column))
+        return CellTimes(_typed(column))
     if not time_format and is_text(column.type) and (iso := _iso(column)):
         return iso
 
@@ -139,10 +138,13 @@ def read_times(
     told = "".join(re.findall("%([dmbBYy])", time_format)).lower().replace("b", "m")
     if time_format and not (sorted(told) == sorted("ymd") and _mostly_spelled(text, months=False)):
         parsed = pc.strptime(text, time_format, "s", error_is_null=True)
-        return Reading(_typed(parsed if _CLOCK_CODES.search(time_format) else parsed.cast(pa.date32())))
+        return CellTimes(_typed(parsed if _CLOCK_CODES.search(time_format) else parsed.cast(pa.date32())))
     if mostly(text, r"^[2-5]\d{4}([.,]\d+)?$"):
         return _spreadsheet_days(text)
-    return _spelled(_with_separators(text).fill_null("").combine_chunks(), told or order)
+    cells = _spelled(_with_separators(text).fill_null("").combine_chunks(), told or order)
+
+    # For dates such as 31012024, a format would be taken literally.
+    return cells._replace(time_format="") if cells.time_format and not _mostly_spelled(text, months=False) else cells
 
 
 def is_spelled(column: pa.ChunkedArray, time_format: str = "") -> bool:
@@ -218,32 +220,32 @@ def _typed(column: pa.ChunkedArray) -> WrittenTimes:
     return WrittenTimes(local, is_read, length, local - utc, has_zone)
 
 
-def _iso(text: pa.ChunkedArray) -> Reading | None:
+def _iso(text: pa.ChunkedArray) -> CellTimes | None:
     """Read ISO 8601 with Arrow's own parser, which is far faster. Return None unless all cells are alike."""
     if not mostly(text, _ISO):
         return None
     with suppress(pa.ArrowInvalid):
         if mostly(text, "Z$") and pc.all(pc.ends_with(text, "Z")).as_py():
-            return Reading(_typed(text.cast(pa.timestamp("ns", "UTC"))))
+            return CellTimes(_typed(text.cast(pa.timestamp("ns", "UTC"))))
         if mostly(text, r":\d\d[\d.]*[+-]"):
             cells = strings(text).cast(pa.binary())
             written = _typed(pc.binary_slice(cells, 0, -len("+00:00")).cast(pa.string()).cast(pa.timestamp("ns")))
             offsets = pc.binary_slice(cells, -len("+00:00"), 2**30).cast(pa.string()).fill_null("").combine_chunks()
             is_alike = all(re.fullmatch(r"([+-]\d\d:\d\d)?", each) for each in pc.unique(offsets).to_pylist())
-            return Reading(written, offsets) if is_alike else None
+            return CellTimes(written, offsets) if is_alike else None
         written = _typed(text.cast(pa.timestamp("ns")))
         is_day = pc.binary_length(text).fill_null(0).to_numpy() == len("2024-01-31")
-        return Reading(written._replace(length=is_day * NS_PER_DAY))
+        return CellTimes(written._replace(length=is_day * NS_PER_DAY))
     return None
 
 
-def _spreadsheet_days(text: pa.ChunkedArray) -> Reading:
+def _spreadsheet_days(text: pa.ChunkedArray) -> CellTimes:
     """Read a spreadsheet's numbers of days. Raises ArchiveError unless they skip weekends, as other numbers do not."""
     days = pc.if_else(pc.match_substring_regex(text, _SPREADSHEET_DAY), integers(text), None)
     dates = pc.subtract(days, _SPREADSHEET_1970).cast(pa.int32()).cast(pa.date32())
     weekdays = pc.day_of_week(dates.drop_null()).to_numpy()
     if mostly(text, _SPREADSHEET_DAY) and len(weekdays) >= SAMPLE and np.mean(weekdays >= SATURDAY) < 1 / 50:
-        return Reading(_typed(dates), assumption="dates are read as a spreadsheet's numbers of days")
+        return CellTimes(_typed(dates))
     raise missing_column(  # 45299.59 may as well be seconds since midnight
         f"times such as {sample(text)[0]!r} may be a spreadsheet's numbers of days",
         "ts",
@@ -251,7 +253,7 @@ def _spreadsheet_days(text: pa.ChunkedArray) -> Reading:
     )
 
 
-def _spelled(text: pa.Array, told_order: str) -> Reading:
+def _spelled(text: pa.Array, told_order: str) -> CellTimes:
     """Read cells in any mix of spellings."""
     spellings, codes = _spellings(text)
     parts = _parts(text, spellings, codes)
@@ -260,15 +262,14 @@ def _spelled(text: pa.Array, told_order: str) -> Reading:
     # The order of day and month is chosen once for all dates of a form.
     first_day = np.zeros(len(text), np.int64)
     length_days = np.zeros(len(text), np.int64)
-    assumption = ""
+    orders = set[str]()
     for form in dict.fromkeys(each.form for each in spellings if each):
         rows = np.array([each is not None and each.form == form for each in spellings])[codes]
         example = text[int(rows.argmax())].as_py()
         days, order = days_of((first[rows], middle[rows], last[rows]), form, told_order, example)
         first_day[rows] = days.first
         length_days[rows] = days.length
-        if order:
-            assumption = f"dates are read as {_ORDER_NAMES[order]} (--time-format)"
+        orders.add(order)
 
     clock_ns, is_valid = _time_of_day(parts)
     is_read = (length_days > 0) & is_valid
@@ -277,7 +278,8 @@ def _spelled(text: pa.Array, told_order: str) -> Reading:
     length = length_days * NS_PER_DAY * ~has_clock
     written = WrittenTimes(local, is_read, length, np.zeros_like(local), np.zeros_like(is_read))
     has_zones = any(each and each.places.zone != ABSENT for each in spellings)
-    return Reading(written, parts["zone"] if has_zones else None, assumption)
+    time_format = FORMATS.get(orders.pop(), "") if len(orders) == 1 else ""
+    return CellTimes(written, parts["zone"] if has_zones else None, time_format)
 
 
 def _spellings(text: pa.Array) -> tuple[list[Spelling | None], Ints]:

@@ -186,6 +186,8 @@ def _for_frames(error: ArchiveError) -> ArchiveError:
             remedy = "give it an index of evenly spaced times"
         case "missing_option", {"option": "tz"}:
             remedy = "give it an index of times with their zone"
+        case "missing_option", {"option": "instrument"}:
+            remedy = "call each by its pair, such as EUR/USD for what a euro costs in dollars"
         case _:
             return error
     place = f"{error.facts['path']}: " if "path" in error.facts else ""

@@ -26,7 +26,7 @@ def archive_of_bars(bars: CheckedBars) -> Path:
     """Return an archive with bars, their corporate actions and their definitions. Raises ArchiveError."""
     report, rows, actions, _ = bars.source
     if not len(actions):  # only they refer to the table, so its other columns need not lead to another archive
-        report = replace(report, source_sha256="", notes=[])
+        report = replace(report, source_sha256="", notes=[], left_out=[])
 
     source = SHARED if report.interval_ns >= NS_PER_DAY else SOURCE  # readers tell daily bars by the name
     files: dict[str, bytes | pa.Table] = {

@@ -70,8 +70,8 @@ Maps = Annotated[
     list[str] | None,
     typer.Option(
         "--map",
-        help="Say which column holds a field, by the column's name or number, as in close=Last, or that none does, as in"
-        " volume=. Repeatable.",
+        help="Say which column holds a field, by the column's name or number, as in close=Last, or that none does,"
+        " as in volume=. Repeatable.",
     ),
 ]
 ClockSkew = Annotated[
@@ -160,8 +160,8 @@ def import_(
     currency and exchange. Use --define to correct that.
 
     A report shows three stored rows with the time at which each is known, and the command that states how the file was
-    read. To correct the reading, change that command. The report also counts dropped rows, duplicates, gaps, outliers and
-    clock skew, and is saved as JSON in the archive's folder `_reports`.
+    read. To correct the reading, change that command. The report also counts dropped rows, duplicates, gaps, outliers
+    and clock skew, and is saved as JSON in the archive's folder `_reports`.
 
     A new version of a file replaces only the period that it covers, and earlier rows before and after it stay. Empty
     files are skipped. All files in one command should come from the same source. Nothing is written if a file is
@@ -414,8 +414,10 @@ def _fate(report: ImportReport, into: Path, *, dry: bool) -> str:
     return f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
 
 
-def _lines(report: ImportReport) -> Iterator[tuple[str, str]]:
-    """Yield what a file's lines hold, unless that is only the header and the rows."""
+def _unused_parts(report: ImportReport) -> Iterator[tuple[str, str]]:
+    """Yield the columns that were left out, and what the lines hold unless that is only the header and the rows."""
+    if report.left_out:
+        yield "left out", _left_out(report)
     if report.lines.keys() - {"rows", "header"}:
         counts = ", ".join(f"{count:,} {what}" for what, count in report.lines.items())
         yield "lines", f"{sum(report.lines.values()):,}: {counts}"
@@ -427,13 +429,11 @@ def _rows(report: ImportReport) -> Iterator[tuple[str, str]]:
     yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     copies = f", {report.copies:,} added for further symbols" if report.copies else ""
-    yield from _lines(report)
+    yield from _unused_parts(report)
     yield (
         "rows",
         f"{report.rows_read:,} read{copies}, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}",
     )
-    if report.left_out:
-        yield "left out", _left_out(report)
     for reason, dropped in report.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
     if report.widened:

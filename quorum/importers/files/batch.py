@@ -93,7 +93,7 @@ class ImportBatch:
                 self._proposed.add(name)
 
     def propose_mapping(self, named: Mapping[str, str]) -> None:
-        """Complete the reading by the file's column for each field. One that is called like its field needs no option."""
+        """Complete the reading by the file's column for each field. One called like its field needs no option."""
         renamed = {ours: name for ours, name in named.items() if plain(name) != ours and name.isprintable()}
         self.reading = replace(self.reading, mapping=renamed | self.reading.mapping)
 

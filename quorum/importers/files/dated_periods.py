@@ -30,10 +30,16 @@ ANNUAL_REPORT_NS = 120 * NS_PER_DAY
 
 
 def may_start_weeks(dates: Ints) -> bool:
-    """Return whether sorted dates are all Saturdays or Sundays, with which some sources start a week and others end it."""
+    """Return whether sorted dates are all Saturdays or Sundays, with which a week may start or end."""
     weekdays = weekday_of(dates // NS_PER_DAY)
     is_weekend = not (dates % NS_PER_DAY).any() and weekdays[0] > FRIDAY and (weekdays == weekdays[0]).all()
     return bool(is_weekend and len(dates) > 1 and np.median(np.diff(dates)) < 28 * NS_PER_DAY)
+
+
+def period_lengths(dates: Ints) -> Ints | None:
+    """Return the length of the period that each of some sorted dates starts, or None if they seem to start none."""
+    ends = _period_ends(dates, are_ends=False if may_start_weeks(dates) else None)
+    return None if ends is None else ends - dates
 
 
 def close_periods(dates: Ints) -> bool:
@@ -64,7 +70,7 @@ def propose_periods(written: WrittenTimes, owners: Ints, batch: ImportBatch) -> 
     dates = _dates_in(written)
     if len(dates):
         batch.used.add("time_is")
-        if _period_ends(dates, are_ends=False if may_start_weeks(dates) else None) is not None:
+        if period_lengths(dates) is not None:
             batch.propose(time_is="open")
         elif len(dates) > 1 and look_like_ends(dates):
             batch.propose(time_is="close")
@@ -92,7 +98,7 @@ def propose_periods(written: WrittenTimes, owners: Ints, batch: ImportBatch) -> 
 
 
 def series_periods(written: WrittenTimes, batch: ImportBatch) -> WrittenTimes:
-    """Return the times of a series, in which dates last until the ends of the periods that the reading says they start."""
+    """Return the times of a series, whose dates last for their periods if the reading says that they start them."""
     return _until_ends(written, batch) if batch.reading.time_is == "open" else written
 
 

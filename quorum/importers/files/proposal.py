@@ -93,7 +93,7 @@ def propose_columns(written: pa.Table, batch: ImportBatch) -> ProposedColumns:
     named = {field: name for field, name in named.items() if stated.get(field, field not in unused)}
 
     # A table that was turned into rows has other columns than those that `--map` can name.
-    if table is dated and not batch.is_reshaped:
+    if not batch.is_reshaped:
         nameable = {field: name for field, name in named.items() if name in written.column_names}
         if batch.vendor.lot > 1:  # a volume that the user names is taken as it is
             nameable.pop("volume", "")
@@ -183,6 +183,7 @@ def _in_rows(table: pa.Table, bars: dict[str, str], told: dict[str, str], batch:
     if wanted not in ("auto", "bars") or (_is_complete("bars", bars) and not is_market):
         return table
     if not _is_complete("bars", bars) and (rows := stacked(table, has_close=_has_close(bars))) is not table:
+        batch.is_reshaped = True
         return rows
     if (
         bars.keys().isdisjoint(OHLC)

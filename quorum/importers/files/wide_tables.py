@@ -125,6 +125,7 @@ def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int,
         )
     batch.note("each column is taken as the closes of a symbol; if they are no prices, use `quorum import series`")
     batch.leave_out({name: table[name] for name in table.column_names if name not in (time, ROW, *values)})
+    batch.is_reshaped = True
     shared = table.select([time, ROW])
     shared = shared.rename_columns(["ts", ROW]) if plain(time) in SYNONYMS["bars"]["symbol"] else shared
 

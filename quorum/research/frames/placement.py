@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.archive.column_checks import Mask
+from quorum.importers.files.dated_periods import may_start_weeks, period_closed_by, period_lengths, publication_lag_ns
 from quorum.market.frame import EVERY_INSTRUMENT, Ints
 from quorum.reports.measures.caveats.data import late_labels, late_periods
 from quorum.research.frames.bars import ImportedBars
@@ -146,6 +147,11 @@ class Placement:
         closes = np.where(steps < 0, 0, self._ends[steps])
         known = known_from(labels.utc, is_date=labels.are_dates)
 
+        # Unless pandas or the user tells, dates are read as in a file: by the later of their meanings.
+        is_untold = labels.are_dates and cells.are_ends is None and not self._known_at
+        if is_untold and (published := self._when_published(cells, name)) is not None:
+            return published
+
         periods = self._periods(cells)
         if periods is not None and (at_bounds := self._at_bounds_of_periods(cells, periods, name)) is not None:
             return at_bounds
@@ -165,6 +171,30 @@ class Placement:
                 )
             )
         return known
+
+    def _when_published(self, cells: Cells, name: str) -> Ints | None:
+        """Return when figures of quarters or years, or of weeks dated at a weekend, are known; None for others."""
+        labels = cells.labels
+        dates, places = np.unique(labels.local, return_inverse=True)
+        lengths = period_lengths(dates)
+        longest = period_closed_by(labels.local, cells.places) if lengths is None else int(lengths.max())
+        lag_ns = publication_lag_ns(longest)
+        if not (lag_ns or (lengths is not None and may_start_weeks(dates))) or _never_change(cells):
+            return None
+
+        self.caveats.append(
+            Caveat.of(
+                "late_series",
+                "{name}: labels such as {label} do not say when the values were published, so each counts as known"
+                " {when}",
+                'Add a column `known_at`, or pass `known_at="label"` if each is known when its date has ended',
+                name=name,
+                label=labels.first(),
+                when=f"{lag_ns // NS_PER_DAY} days after its period" if lag_ns else "after the week that it starts",
+            )
+        )
+        ends: Ints = known_from(labels.utc, is_date=True) if lengths is None else labels.utc + lengths[places]
+        return ends + lag_ns
 
     def _at_bounds_of_periods(self, cells: Cells, periods: _Periods, name: str) -> Ints | None:
         """Return when the values of a series are known if that is as their periods start or end, in ns."""

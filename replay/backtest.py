@@ -35,7 +35,7 @@ from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.targets import TargetsStated
 from quorum.series.quoted import QUOTED
 from quorum.strategies.host.host import CodeHost
-from quorum.strategies.host.published import require_series
+from quorum.strategies.host.published import require_series, stored_series
 from quorum.strategies.host.strategy import StrategyHost
 from quorum.strategies.library import followed_signal
 
@@ -175,7 +175,7 @@ class Backtest(Engine):
             if unquoted and QUOTE in frame.kind:
                 unquoted = []
             for name in names:
-                if name not in frame.series and name not in QUOTED:
+                if name not in QUOTED and not any(name in series for series in stored_series(frame)):
                     raise ArchiveError(
                         f"the archive has no series {name!r} for the prompt; run `quorum import series FILE`"
                     )

@@ -4,7 +4,7 @@ A live frame contains one event, a replayed one tens of thousands. Where frames 
 this for every agent.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, compress, repeat
 from operator import attrgetter
@@ -104,6 +104,15 @@ class Published(NamedTuple):
     """Earlier than `observed_at` if a live book has fetched the value late."""
 
 
+class ArchivedSeries(dict[str, Published]):
+    """An archive's series by name, as far as they are published within a replay's time span."""
+
+    def __init__(self, within_span: Mapping[str, Published], read_all: Callable[[], Mapping[str, Published]]) -> None:
+        """`read_all` returns the series of any time. It is called only if a replay lacks one that its book reads."""
+        super().__init__(within_span)
+        self.read_all = read_all
+
+
 class Frame:
     """Columns of equal length `n`; row i is one market event.
 
@@ -156,7 +165,7 @@ class Frame:
         self.observed_at = observed_at = np.ascontiguousarray(observed_at, np.int64)
         self.values = values = np.ascontiguousarray(values, np.float64)
         self.ids = ids
-        self.series = series or {}
+        self.series = {} if series is None else series
         self.depth = depth
         self.spreads = spreads
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)

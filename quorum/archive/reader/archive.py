@@ -37,7 +37,7 @@ from quorum.archive.rows_read import Covered, InputRows
 from quorum.archive.stored_reports import UNMODELED, unmodeled_reports
 from quorum.files.untrusted_paths import file_sha256
 from quorum.ledger.corporate_actions import splits_among, without_splits
-from quorum.market.frame import Columns, Frame, Published
+from quorum.market.frame import ArchivedSeries, Columns, Frame, Published
 from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -179,10 +179,15 @@ class Archive:
                     yield Frame(self.instruments, *Columns(*part.columns), (), self.published, part.depth, part.spreads)
 
     @cached_property
-    def published(self) -> dict[str, Published]:
+    def published(self) -> ArchivedSeries:
         """The series that the book might read, by name."""
         refused = read_refused(self._root, ALWAYS[0], self._end_ns) if self._series_files else []
-        return read_series(without(self._series_files, refused), self.instruments, self._end_ns)
+        within_span = read_series(without(self._series_files, refused), self.instruments, self._end_ns)
+        return ArchivedSeries(within_span, cache(self._series_of_any_time))
+
+    def _series_of_any_time(self) -> dict[str, Published]:
+        files = (file for file in find_files(self._root, *ALWAYS, SERIES) if file.kind in SERIES)
+        return read_series(files, self.instruments, ALWAYS[1]) if may_read_series(self._book) else {}
 
     def series(self) -> Iterator[Event]:
         """Return the values of external series, such as earnings, that were published in the time span, as events.

@@ -58,6 +58,12 @@ def period_closed_by(dates: Ints, owners: Ints) -> int:
     return int(np.median(steps)) if len(steps) and close_periods(dates) else 0
 
 
+def period_started_by(dates: Ints, lengths: Ints) -> int:
+    """Return the longest of the periods that dates start, in ns, or 0 if they are rather days of regular reports."""
+    longest_ns = int(lengths.max())
+    return longest_ns if longest_ns < SHORTEST_QUARTER_NS or start_months(dates) else 0
+
+
 def publication_lag_ns(period_ns: int) -> int:
     """Return how long after a period of this length its figures are surely published; 0 if it is under a quarter."""
     if period_ns < SHORTEST_QUARTER_NS:
@@ -80,7 +86,7 @@ def propose_periods(written: WrittenTimes, owners: Ints, batch: ImportBatch) -> 
     if not len(dates):  # the cells may name their periods, as in 2024Q1
         period_ns = int(written.length[written.is_read].max(initial=0))
     elif batch.reading.time_is == "open":
-        period_ns = int((_ends_of(dates) - dates).max())
+        period_ns = period_started_by(dates, _ends_of(dates) - dates)
         rest_ns = period_ns - NS_PER_DAY
     else:
         period_ns = period_closed_by(written.local[written.is_read], owners[written.is_read])

@@ -9,7 +9,13 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.archive.column_checks import Mask
-from quorum.importers.files.dated_periods import may_start_weeks, period_closed_by, period_lengths, publication_lag_ns
+from quorum.importers.files.dated_periods import (
+    may_start_weeks,
+    period_closed_by,
+    period_lengths,
+    period_started_by,
+    publication_lag_ns,
+)
 from quorum.market.frame import EVERY_INSTRUMENT, Ints
 from quorum.reports.measures.caveats.data import late_labels, late_periods
 from quorum.research.frames.bars import ImportedBars
@@ -177,7 +183,7 @@ class Placement:
         labels = cells.labels
         dates, places = np.unique(labels.local, return_inverse=True)
         lengths = period_lengths(dates)
-        longest = period_closed_by(labels.local, cells.places) if lengths is None else int(lengths.max())
+        longest = period_closed_by(labels.local, cells.places) if lengths is None else period_started_by(dates, lengths)
         lag_ns = publication_lag_ns(longest)
         if not (lag_ns or (lengths is not None and may_start_weeks(dates))) or _never_change(cells):
             return None

@@ -1,6 +1,6 @@
 """Keeps the newest number of each series from outside that a strategy reads. See docs/data.md."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from math import nan
 
 import numpy as np
@@ -8,7 +8,7 @@ import numpy as np
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
-from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
+from quorum.market.frame import EVERY_INSTRUMENT, ArchivedSeries, Floats, Frame, Ints, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
@@ -131,6 +131,16 @@ def newest_at(rows: Published, times: Ints, instruments: int) -> Ints:
     return np.maximum.accumulate(np.maximum(newest[:-1, :-1], newest[:-1, [EVERY_INSTRUMENT]]))
 
 
+def stored_series(frame: Frame) -> Iterator[Mapping[str, Published]]:
+    """Yield the series that come with a frame, and then those that its archive has at any time.
+
+    A series that begins after a replay's end, or after the end of the lead-in before it, is only missing so far.
+    """
+    yield frame.series
+    if isinstance(frame.series, ArchivedSeries):
+        yield frame.series.read_all()
+
+
 def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> None:
     """Raise ArchiveError if the archive lacks an external series that a strategy reads, even for one instrument."""
     # Which node is needed for which instrument. A node's inputs come before it, so the graph is walked backwards.
@@ -150,13 +160,27 @@ def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> Non
         if node.kind != "published" or node.name in QUOTED:
             continue
 
-        lacks = f"the archive has no series {node.name!r} for"
-        if (rows := frame.series.get(node.name)) is None:
-            others = f", only {printable(', '.join(sorted(frame.series)))}" if frame.series else ""
-            raise ArchiveError(f"{lacks} these instruments and this time{others}; add it with `quorum import series`")
         has_default = graph.series[node.name] is not None
-        if not has_default and EVERY_INSTRUMENT not in rows.instrument:
-            for index in np.setdiff1d(np.flatnonzero(needed[node_index]), rows.instrument):
-                raise ArchiveError(
-                    f"{lacks} {frame.instruments[index]}; import it, or write series({node.name!r}, default=0)"
-                )
+        instruments = [] if has_default else np.flatnonzero(needed[node_index]).tolist()
+        _require(node.name, instruments, frame)
+
+
+def _require(name: str, instruments: list[int], frame: Frame) -> None:
+    """Raise ArchiveError unless the archive has a series, with values for each of these instruments."""
+    for series in stored_series(frame):
+        rows = series.get(name, _NO_ROWS)
+        lacking = [] if EVERY_INSTRUMENT in rows.instrument else np.setdiff1d(instruments, rows.instrument).tolist()
+        if name in series and not lacking:
+            return
+
+    lacks = f"the archive has no series {name!r} for"
+    if name in series:
+        raise ArchiveError(
+            f"{lacks} {frame.instruments[lacking[0]]}; import it, or write series({name!r}, default=0)",
+            code="no_series",
+            name=name,
+        )
+    others = f", only {printable(', '.join(sorted(series)))}" if series else ""
+    raise ArchiveError(
+        f"{lacks} these instruments{others}; add it with `quorum import series`", code="no_series", name=name
+    )

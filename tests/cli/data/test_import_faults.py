@@ -187,5 +187,6 @@ def test_any_other_idle_option_is_named_once(tmp_path: Path, text: str, options:
 
 def test_the_report_states_its_assumptions(tmp_path: Path) -> None:
     result = quorum(*command(tmp_path, HOURS, "--map ts=day --map time_of_day=hour --tz UTC --json"))
-    notes = " ".join(json.loads(result.out)["notes"])
-    assert all(words in notes for words in ("taken as UTC", "taken as its open", "ts from day"))
+    assert " ".join(json.loads(result.out)["options"]).startswith(
+        "--map time_of_day=hour --map ts=day --tz UTC --interval 1h --time-is open"
+    )

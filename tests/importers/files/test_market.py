@@ -132,9 +132,7 @@ def test_maps_column_names_and_reads_bars_timed_by_their_close(tmp_path: Path) -
 
 def test_a_missing_column_is_reported_with_the_existing_ones(tmp_path: Path) -> None:
     path = text_file(tmp_path / "b.csv", "ts,open,high,low,volume\n1,1,1,1,1\n")
-    with pytest.raises(
-        ArchiveError, match="bars need close, but the columns are ts, open, high, low, volume; name each"
-    ):
+    with raises_code(ArchiveError, "missing_column", column="close", mappings=[]):
         imported(path, BARS)
     with pytest.raises(ArchiveError, match=r"bars need .* \\x1b\[2J"):
         imported(text_file(tmp_path / "c.csv", "\x1b[2J,a\n1,1\n"), BARS)

@@ -88,7 +88,7 @@ def test_returns_are_never_prices(tmp_path: Path, values: Any, kind: str) -> Non
     ids=["yields", "monthly", "volumes", "no symbol", "unknown language"],
 )
 def test_doubtful_columns_are_prices_only_if_the_user_says_so(tmp_path: Path, text: str) -> None:
-    with pytest.raises(ArchiveError, match=r"import bars.*import series"):
+    with pytest.raises(ArchiveError, match=r"(import bars|--map close).*import series"):
         stored(tmp_path, text)
     assert stored(tmp_path, text, kind="bars")
 

@@ -1,7 +1,6 @@
 """Tables as accountants and sites lay them out, the names of their files, and the limits of their size."""
 
 import json
-import zipfile
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,6 @@ from quorum.importers.files.small_tables import read_cells
 from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import ArchiveError, BookError
 from tests.support.importers.files.files import imported, rows, text_file
-from tests.support.importers.files.workbooks import workbook
 
 SERIES = ImportSettings(kind="series")
 
@@ -71,7 +69,7 @@ def test_a_percent_sign_in_both_header_and_cell_counts_once(tmp_path: Path) -> N
 def test_what_cannot_be_read_is_named_with_a_cell(tmp_path: Path) -> None:
     text = "date,sales,range\n2023-03-15,41,3 to 4\n2023-06-15,42,4 to 5\n"
     (report,) = imported(text_file(tmp_path / "a.csv", text), SERIES)
-    assert any("range ('3 to 4')" in note for note in report.notes)
+    assert report.left_out == ["range"]
     with pytest.raises(ArchiveError, match=r"sales cannot be read \(line 4: '43 est'"):
         imported(text_file(tmp_path / "b.csv", text + "2023-09-15,43 est,\n"), SERIES)
     with pytest.raises(ArchiveError, match="line 3: Open 'halted'"):
@@ -256,24 +254,3 @@ def test_a_long_row_is_refused_with_its_line_and_the_limit(
     text = f"time,title\n2024-01-15,Acme wins a large order\n2024-01-16,{quote}{'word ' * 200}{quote}\n"
     with pytest.raises(ArchiveError, match="line 3 has more than the 1,000 bytes"):
         imported(text_file(tmp_path / "a.csv", text), ImportSettings())
-
-
-def test_a_vast_sheet_is_refused_with_its_name_and_the_limit(tmp_path: Path) -> None:
-    small = workbook(tmp_path / "small.xlsx", {"Prices": [["Date", "Close"], ["2024-01-02", 1]]})
-    corner = b'<row r="1048576"><c r="XFD1048576"><v>1</v></c></row></sheetData>'
-    with zipfile.ZipFile(small) as source, zipfile.ZipFile(tmp_path / "vast.xlsx", "w") as target:
-        for name in source.namelist():
-            target.writestr(name, source.read(name).replace(b"</sheetData>", corner))
-    with pytest.raises(ArchiveError, match=r"sheet Prices spans .* at most 100,000,000"):
-        imported(tmp_path / "vast.xlsx", ImportSettings())
-
-
-@pytest.mark.parametrize(
-    ("encoding", "header"), [("gbk", "日期,开盘,最高,最低,收盘"), ("cp1252", "Datum,Eröffnung,Hoch,Tief,Schluss")]
-)
-def test_many_numbers_do_not_hide_the_encoding_of_a_header(tmp_path: Path, encoding: str, header: str) -> None:
-    lines = "".join(f"{1_700_000_040 + 60 * minute},10,12,9,11\n" for minute in range(2_000))
-    (report,) = imported(
-        text_file(tmp_path / "X.csv", f"{header}\n{lines}".encode(encoding)), ImportSettings(), dry=True
-    )
-    assert header in report.notes[0]

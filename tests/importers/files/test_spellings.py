@@ -202,8 +202,8 @@ def test_tz_may_repeat_the_name_in_the_cells(tmp_path: Path) -> None:
     ("label", "end"),
     [
         *((label, "2024-03-01") for label in ("2024-02", "2024M02", "Feb 2024", "2024年2月", "202402")),
-        *((label, "2024-07-01") for label in ("2024Q2", "2024-Q2", "Q2 2024")),
-        ("2024", "2025-01-01"),
+        *((label, "2024-09-29") for label in ("2024Q2", "2024-Q2", "Q2 2024")),
+        ("2024", "2025-05-01"),
     ],
 )
 def test_a_period_of_a_series_is_known_no_earlier_than_its_end(tmp_path: Path, label: str, end: str) -> None:

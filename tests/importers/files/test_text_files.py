@@ -258,7 +258,8 @@ def test_counts_of_reactions_are_no_article(tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize("name", ["Cuerpo", "firstSentence"])
 def test_prose_beside_a_title_is_the_body_or_is_named(tmp_path: Path, name: str) -> None:
     content = f"date,title,kicker,{name},reason\n{NOON},{STORY},Only on our site,{OTHER},{OTHER} and fell later\n"
-    assert "the texts in kicker, reason are left out" in notes(tmp_path, content)
+    (report,) = imported(text_file(tmp_path / "f.csv", content), ImportSettings(), dry=True)
+    assert report.left_out == ["kicker", "reason"]
     assert stored(tmp_path, content)[0]["text"] == OTHER
 
 

@@ -191,10 +191,10 @@ def test_each_piece_of_advice_works(tmp_path, header, cells):
 def test_the_laws_catch_a_planted_bug(tmp_path, bug):
     def check_all():
         check_advice(tmp_path, *UNFIT[3])
-        for seed in range(3):
+        for seed in range(6):
             (tmp_path / str(seed)).mkdir()
             check_dates_in_any_order(tmp_path / str(seed), seed)
         check_printed_command(tmp_path, "bars dated by their close", "plain")
 
-    with planted(bug, BUGS), pytest.raises((AssertionError, ArchiveError)):
+    with planted(bug, BUGS), pytest.raises((AssertionError, ArchiveError, ValueError)):
         check_all()

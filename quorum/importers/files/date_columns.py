@@ -35,7 +35,7 @@ def require_ex_date(table: pa.Table, named: dict[str, str], batch: ImportBatch) 
     raise MissingOptionError(
         f"does not say which of {', '.join(dates)} is the ex-date",
         "mapping",
-        "ts=COLUMN",
+        "ts=COLUMN, or call that column ex_date",
         tuple(f"ts={name}" for name in dates),
     )
 

@@ -464,6 +464,23 @@ def test_a_smoothed_series_that_is_filled_forward_is_refused_unless_it_is_causal
     assert published(bars, filled(bars, rule, SMOOTHED[name], take="first"))
 
 
+@pytest.mark.parametrize(
+    ("dates", "first_day", "as_stated"),
+    [
+        ("2021-03-31 2021-06-30 2021-09-30", "2021-06-30", "2021-04-01"),
+        ("2021-03-07 2021-03-14 2021-03-21 2021-03-28", "2021-03-14", "2021-03-08"),
+    ],
+    ids=["quarters", "sundays"],
+)
+def test_a_series_without_a_frequency_is_known_as_late_as_in_a_file(dates, first_day, as_stated):
+    figures = pd.Series(range(1, len(dates.split()) + 1), pd.to_datetime(dates.split()))
+    bars = walk(pd.date_range("2021-01-01", "2021-12-31"))
+    given = {"bars": bars, "series": {"figure": figures}, "rule": lambda frame: frame.figure > 0}
+    for known_at, day in (None, first_day), ("label", as_stated):
+        bought = pd.Timestamp(api.backtest(**given, known_at=known_at).fills.to_pylist()[0]["timestamp"])
+        assert 0 <= (bought.tz_localize(None) - pd.Timestamp(day)).days <= 1
+
+
 def test_a_coarse_filter_is_found_inside_a_finer_signal():
     bars = MARKETS[0][0]
     with pytest.raises(api.QuorumError, match=r"3 bars ahead where a period starts.*shift that series"):

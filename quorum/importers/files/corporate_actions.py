@@ -196,6 +196,12 @@ def listed_actions(picked: Picked, batch: ImportBatch) -> Iterator[Told]:
     """Yield the actions of a table that has a column `action`, or one for each kind. Raises ArchiveError."""
     picked = of_symbol(picked, batch)
     written = stated_times(picked, "ts", batch)
+    if (written.length[written.is_read] > NS_PER_DAY).any():  # each would be paid on the first day of its year
+        raise ArchiveError(
+            "has months, quarters or years in place of ex-dates; list each action with its day, or import such totals"
+            " with `quorum import series`",
+            code="periods_for_dates",
+        )
     days = pa.chunked_array([pa.array(written.local, pa.timestamp("ns"), mask=~written.is_read)])  # local dates count
     batch.used.add("tz")
     keys = instruments(picked, batch, len(days))[0].to_pylist()

@@ -129,7 +129,8 @@ def _check_losses(report: ImportReport, max_lost_pct: float) -> None:
             remedy = "remove the wrong rows"
         elif reason == CONFLICT:
             loss = "many_conflicts"
-            remedy = "name what tells them apart with --map symbol=COLUMN or --map time_of_day=COLUMN"
+            fields = ("name", "symbol") if report.kind == "series" else ("symbol", "time_of_day")
+            remedy = f"name what tells them apart with {' or '.join(f'--map {field}=COLUMN' for field in fields)}"
         problem = (
             f"{printable(report.source)}: {lost:,} of {wanted:,} rows would be lost, {most.rows:,} of them for one"
             f" reason: {reason} ({most.example})"

@@ -90,6 +90,8 @@ def propose_columns(written: pa.Table, batch: ImportBatch) -> ProposedColumns:
 
     # Beside the prices as traded, only the adjusted close tells anything.
     unused = {f"adjusted_{price}" for price in OHLC[:3] if price in named}
+    if batch.kind == "series" and "value" not in named:  # each series is then called after its column
+        unused.add("name")
     named = {field: name for field, name in named.items() if stated.get(field, field not in unused)}
 
     # A table that was turned into rows has other columns than those that `--map` can name.

@@ -43,13 +43,12 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     numeric = _numeric_columns(cells, batch)
     if "value" not in picked:
         unused = {name: column for name, column in unused.items() if name not in numeric}
-        unused |= {batch.headers["name"]: picked["name"]} if "name" in picked else {}
     batch.leave_out(unused)
 
     dropped_before = batch.report.rows_dropped
     parts = []
     for name, values in numeric.items():
-        names = strings(picked["name"]) if picked.keys() >= {"name", "value"} else pa.repeat(name, count)
+        names = _names(picked, name)
         names = pc.coalesce(pc.binary_join_element_wise(names, labels, "_"), names)
         part = pa.table(shared | {"name": names, "reading": values})
         is_unread = unreadable(cells[name], values)
@@ -68,6 +67,14 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     batch.note(f"series{' for all instruments (--instrument)' if is_for_all else ''}: {printable(found)}")
     batch.table = with_ids(table)
     return batch
+
+
+def _names(picked: Picked, column: str) -> pa.Array | pa.ChunkedArray:
+    """Return the series of each number in a column. A row's name, such as a country, precedes that of a column."""
+    if "name" not in picked:
+        return pa.repeat(column, len(picked[ROW]))
+    names = strings(picked["name"])
+    return names if "value" in picked else pc.binary_join_element_wise(names, column, " ")
 
 
 def with_ids(table: pa.Table) -> pa.Table:

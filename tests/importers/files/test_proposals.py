@@ -73,7 +73,7 @@ def test_the_day_of_the_download_is_no_day_of_publication(tmp_path):
     ("kind", "text", "left_out"),
     [
         ("series", "date,value,consensus,prior\n2024-01-11,3.4,3.2,3.1\n", ["consensus", "prior"]),
-        ("series", "date,name,unit,sales\n2024-01-11,Elm,euros,5\n", ["unit", "name"]),
+        ("series", "date,name,unit,sales\n2024-01-11,Elm,euros,5\n", ["name", "unit"]),
         ("series", "item,2023-06-30,2023-03-31,ttm\nsales,5,4,19\ncosts,3,2,9\n", ["ttm"]),
         ("auto", "ex_date,dividend,pay_date,\n2024-01-11,0.2,2024-01-25,\n", ["pay_date"]),
         ("auto", "date,close,rsi\n2024-01-11,5,70\n2024-01-12,6,71\n", ["rsi"]),
@@ -81,6 +81,17 @@ def test_the_day_of_the_download_is_no_day_of_publication(tmp_path):
 )
 def test_every_column_with_values_is_used_or_named(tmp_path, kind, text, left_out):
     assert report_of(tmp_path, text, kind=kind).left_out == left_out
+
+
+def test_a_column_of_names_that_the_user_states_tells_rows_apart(tmp_path):
+    text = "date,country,jobs\n2024-01-11,Chile,5\n2024-01-11,Peru,6\n"
+    report_of(tmp_path, text, kind="series", mapping={"name": "country"})
+    assert {row["name"] for row in rows(tmp_path / "archive", "series")} == {"Chile jobs", "Peru jobs"}
+
+
+def test_yearly_totals_are_no_dividends(tmp_path):
+    with raises_code(ArchiveError, "periods_for_dates"):
+        report_of(tmp_path, "year,dividend\n2022,1.5\n2023,1.6\n")
 
 
 RATES = "Date,CHF,SEK\n" + "".join(f"{day},0.9{n % 3 + 1},11.{n % 4}\n" for n, day in enumerate(WEEKDAYS))

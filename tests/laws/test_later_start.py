@@ -6,7 +6,7 @@ import pytest
 
 import quorum
 from quorum import FLAT, history, rule
-from quorum.indicators import atr, close, ema, highest, rsi, series, sma
+from quorum.indicators import atr, close, ema, highest, rsi, series, sma, texts
 from quorum.replay.warm_up import Past
 from tests.support.laws.drawn import SERIES, book_of, market_of, write_archive
 from tests.support.tiers import sized
@@ -17,7 +17,7 @@ MOOD = series(SERIES, default=0.0)
 LONGER = {True: "1w", False: "4h"}
 
 
-def spy(longer):
+def spy(longer, other):
     @rule
     def watch(
         bar,
@@ -29,24 +29,25 @@ def spy(longer):
         top=highest(15),
         slow=sma(2, close).every(longer),
         mood=MOOD,
-        usual_mood=sma(8, MOOD),
+        usual=sma(8, other),
         past=history(10),
     ):
-        SEEN[bar.instrument, bar.time] = (*bar, mean, fast, strength, span, top, slow, mood, usual_mood, *past.close)
+        SEEN[bar.instrument, bar.time] = (*bar, mean, fast, strength, span, top, slow, mood, usual, *past.close)
         return FLAT
 
     return watch
 
 
-def seen_from_two_starts(seed, tmp_path):
+def seen_from_two_starts(seed, tmp_path, *, reads_texts=False):
     """Return what a rule sees on the last days of a market: from the first bar on, and from a later start."""
-    market = market_of(seed, has_series=True)
+    market = market_of(seed, has_series=True, has_texts=reads_texts or None)
     archive = write_archive(market, tmp_path / "archive")
     book = book_of(market, without=["rule", "period"])
+    watch = spy(LONGER[market.is_daily], texts if reads_texts else MOOD)
     views = []
     for start in (None, market.day_at(0.3 + seed % 5 / 10)):
         SEEN.clear()
-        quorum.backtest(book, archive=archive, rule=spy(LONGER[market.is_daily]), start=start, report=False)
+        quorum.backtest(book, archive=archive, rule=watch, start=start, report=False)
         views.append(dict(SEEN))
     earlier, later = views
     first = min(time for _, time in later)
@@ -62,6 +63,11 @@ def agree(earlier, later):
 @pytest.mark.parametrize("seed", range(sized(5, nightly=100)))
 def test_a_later_start_sees_the_same(seed, tmp_path):
     assert agree(*seen_from_two_starts(seed, tmp_path))
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="texts from before the start do not warm indicators yet")
+def test_a_later_start_counts_the_same_texts(tmp_path):
+    assert agree(*seen_from_two_starts(0, tmp_path, reads_texts=True))
 
 
 def test_a_start_without_warm_up_is_caught(tmp_path, monkeypatch):

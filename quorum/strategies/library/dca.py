@@ -15,5 +15,6 @@ def dca(bar, last, deal=Deal(), held=position, strength=rsi(14), step=0.02, gain
     if not held.side and strength >= 30:
         return FLAT
     start, average, size = (deal.start, held.entry, held.fraction) if held.side else (bar.close, bar.close, 1 / 8)
+    start = start or average  # a vote may have opened the position
     safety = [Want(2**k / 8, limit=start * (1 - k * step)) for k in (1, 2, 3) if 2**k / 8 > size]
     return [Want(size, stop=start * (1 - loss), take_profit=average * (1 + gain)), *safety], Deal(start)

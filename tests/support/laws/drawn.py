@@ -347,9 +347,8 @@ def book_of(market: Market, *, having: Collection[str] = (), without: Collection
         if (random.random() < share or name in having) and name not in without:
             settings |= draw(random, market)
 
-    # A vote that decides alone trades at once, and opens positions for which these two rules have no stop.
-    needs_the_rule = "execution.at" in settings or settings.get("strategy.rule") in ("bracket", "dca")
-    if needs_the_rule and settings.get("strategy.mode") == "override":
+    # A vote that decides alone trades at once.
+    if "execution.at" in settings and settings.get("strategy.mode") == "override":
         settings["strategy.mode"] = "consensus"
 
     book: dict[str, Any] = {}

@@ -57,11 +57,11 @@ def test_an_audit_and_a_what_if_warm_up_alike_and_notice_other_prices(book: Path
 
 @pytest.mark.slow
 @pytest.mark.parametrize("start", [START, DAYS[0]])
-def test_older_prices_that_are_added_later_stop_a_what_if_but_no_audit(book: Path, tmp_path: Path, start: str) -> None:
+def test_older_prices_that_are_added_later_stop_no_what_if_and_no_audit(book: Path, tmp_path: Path, start: str) -> None:
     summary_of(book, "--from", start)
     (tmp_path / "old.csv").write_text("date,open,high,low,close\n2022-01-01,1,1,1,1\n2022-01-02,1,1,1,1\n")
     assert quorum("import", tmp_path / "old.csv", "--instrument", COIN, "--into", tmp_path / "archive").code == 0
-    assert (audit(tmp_path)[0], what_if(tmp_path)) == (0, 2)
+    assert (audit(tmp_path)[0], what_if(tmp_path)) == (0, 0)
 
 
 @pytest.mark.slow

@@ -358,7 +358,7 @@ def test_a_comparison_notices_other_data_but_not_a_moved_archive() -> None:
     shutil.copytree(EXAMPLES / "archive", "moved")
     assert quorum.compare(before, quorum.backtest(BOOK, archive="moved", **SHORT)).caveats == ()
     shutil.rmtree("moved/news")
-    assert "different files" in quorum.compare(before, quorum.backtest(BOOK, archive="moved", **SHORT)).caveats[0]
+    assert "different data" in quorum.compare(before, quorum.backtest(BOOK, archive="moved", **SHORT)).caveats[0]
 
 
 @pytest.mark.slow

@@ -34,7 +34,11 @@ GRID = """
 
 
 def replay(
-    body: str, closes: Sequence[float], inputs: Sequence[Event] = (), decorator: str = "@rule", **sections: Any
+    body: str,
+    closes: Sequence[float],
+    inputs: Sequence[Event] = (),
+    decorator: str = "@rule(reenter=True)",
+    **sections: Any,
 ) -> list[Event]:
     """Return the log of bars that move straight from close to close. It must not depend on frames or restarts."""
     code = rule_file(f"n = (bar.time - {at(0) // NS_PER_S}) / 60 + 1\n{dedent(body)}", "held=position", "", decorator)

@@ -84,7 +84,7 @@ def test_random_targets_never_double_a_position_and_the_journal_alone_gives_the_
     random = Random(seed)
     latency_ms = 60_000 * (seed % 2)
 
-    @rule
+    @rule(reenter=True)
     def dice(bar: Bar, last: float) -> object:
         if bar.time * 1e9 > at(280):
             return Want(LONG, stop=1, take_profit=1_000)

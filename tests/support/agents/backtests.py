@@ -109,7 +109,7 @@ def scripted(*answers: object, **others: Sequence[object]) -> Definition:
     """Return a rule that gives these answers on its first days. `others` are those for the next instruments."""
     scripts = [dict(enumerate(each)) for each in (answers, *others.values())]
 
-    @rule
+    @rule(reenter=True)
     def script(bar: Bar, last: float) -> object:
         return scripts[bar.instrument].get((int(bar.time) * 10**9 - START) // NS_PER_DAY)
 

@@ -58,7 +58,9 @@ def write_book(folder: Path, ids: Sequence[str], wants: str = "LONG", parameters
     """Write a book without costs or breakers, whose rule returns the expression `wants`."""
     head = "from quorum import FLAT, LONG, SHORT, Want, rule\n"
     head += "from quorum.indicators import across, adjusted_close, close, rank, roc\n"
-    (folder / "rule.py").write_text(f"{head}@rule\ndef wanted(bar, last, {parameters}):\n    return {wants}\n")
+    (folder / "rule.py").write_text(
+        f"{head}@rule(reenter=True)\ndef wanted(bar, last, {parameters}):\n    return {wants}\n"
+    )
     book: dict[str, Any] = FREE_OF_COSTS | {"instruments": [{"id": each} for each in ids]}
     for name, value in changes.items():
         book[name] = book.get(name, {}) | value if isinstance(value, dict) else value

@@ -87,7 +87,7 @@ def _strategy(source: str) -> dict[str, object]:
 def rule_returning(answer: str) -> dict[str, object]:
     """Return the settings for a rule with this answer, in which `side` follows the trend."""
     body = f"    side = LONG if bar.close > mean else SHORT\n    return {answer}\n"
-    return _strategy(f"@rule\ndef follow(bar, last, mean=ema(20)):\n{body}")
+    return _strategy(f"@rule(reenter=True)\ndef follow(bar, last, mean=ema(20)):\n{body}")
 
 
 OWN_RULE = rule_returning("side")

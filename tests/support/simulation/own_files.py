@@ -9,7 +9,7 @@ _RULE = """
 from quorum import Want, rule
 from quorum.indicators import across, ema
 
-@rule
+@rule(reenter=True)
 def {name}(bar, last, mean={mean}):
     side = 1.0 if bar.close > {level} else -1.0
     return Want(side * 0.5, {terms})

@@ -16,7 +16,7 @@ from quorum.indicators import across, close, ema, position, rsi, sentiment, sma,
 STATE = "class State(NamedTuple):\n    a: float = 0.0\n    b: float = 0.0\n"
 
 
-def rule_file(body: str, parameters: str = "", above: str = "", decorator: str = "@rule") -> Code:
+def rule_file(body: str, parameters: str = "", above: str = "", decorator: str = "@rule(reenter=True)") -> Code:
     """Return a file whose rule has this body, and these parameters after `bar, last`."""
     function = f"{decorator}\ndef wanted(bar, last, {parameters}):\n{indent(dedent(body).strip(), '    ')}\n"
     return Code.of("mine.py", f"{HEAD}{dedent(above)}\n{function}")

@@ -10,7 +10,7 @@ RULE = """
 from quorum import rule
 from quorum.indicators import across, ema, rsi, sma, window
 
-@rule
+@rule(reenter=True)
 def {name}(bar, last, x={series}):
     return {answer}
 """

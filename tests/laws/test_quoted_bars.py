@@ -149,6 +149,16 @@ def test_a_bid_and_an_ask_beside_plain_prices_stand_for_the_whole_bar(tmp_path: 
     assert frame.spreads[1:] == pytest.approx(0.5)
 
 
+def test_the_frictions_count_a_stated_spread_as_slippage(tmp_path: Path) -> None:
+    market = quoted(market_of(0, is_daily=False, instruments=1, has_texts=False))
+    book = book_of(market, without=FEATURES) | {"venue": {"taker_bps": 0, "slippage_bps": 0}}
+    book["strategy"] = {"rule": "sma_reversal"}
+    run = quorum.backtest(book, archive=write_archive(market, tmp_path / "archive"), report=False)
+    changes = {row["step"]: row["change"] for row in run.frictions().to_arrow().to_pylist()}
+    traded = sum(fill["quantity"] * fill["price"] for fill in run.fills.to_arrow().to_pylist())
+    assert 0.001 / 2 < -changes["slippage"] / traded < 0.01 / 2
+
+
 def stored_frame(run: Run, place: Path) -> Frame:
     """Return the bars of a run's instruments as they are stored, whatever its calendars."""
     instruments = tuple(replace_struct(instrument, calendar="") for instrument in run.book.instruments)

@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 import quorum
+from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.row_tally import ChangedRowsError
 from quorum.projection.timeline.run_loader import read_timeline
 from quorum.replay.audit.run import audit
@@ -20,6 +21,7 @@ from quorum.replay.difference.sweep_row import RowReplay
 from quorum.replay.difference.whatif import replay_changed
 from quorum.replay.frictions.table import frictions_of
 from quorum.reports.pages.compare import Finished
+from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import DivergedError
 from tests.support.cli.commands import quorum as command
 from tests.support.laws.drawn import Market, book_of, market_of, outcome_of, write_archive, write_files
@@ -185,6 +187,15 @@ def test_a_run_stays_the_same_when_its_archive_gains_other_or_later_rows(seed: i
 def test_the_law_catches_a_planted_bug(bug: str, check: Any, seed: int, tmp_path: Path) -> None:
     with planted(bug, BUGS), pytest.raises((AssertionError, DivergedError, ChangedRowsError)):
         check(seed, tmp_path)
+
+
+def test_an_archive_spans_only_the_books_own_prices(tmp_path: Path) -> None:
+    market = market_of(0, is_daily=True, instruments=1, has_texts=False)
+    archive = write_archive(between(market, 0.3, 0.6), tmp_path / "archive")
+    book = parse_book({"name": "own", "instruments": [{"id": market.ids[0]}]})
+    span = open_archive(archive, book).span
+    add(unrelated(market, is_daily=True), archive, "daily")
+    assert open_archive(archive, book).span == span
 
 
 def with_other_volume(market: Market, share: float) -> Market:

@@ -178,8 +178,9 @@ class Deduplicator:
     def _conflict(self, rows: Rows, first: int, second: int) -> ArchiveError:
         key = self.instruments[rows.instrument[first]]
         name = row_id(key, int(rows.kind[first]), int(rows.values[first, 5]), int(rows.number[first]))
+        values = rows.values if rows.spreads is None else np.hstack([rows.values, rows.spreads])
         return ArchiveError(
             f"two rows with the id {name} differ (observed at"
-            f" {rows.observed_at[first]}: {rows.values[first].tolist()}; observed at"
-            f" {rows.observed_at[second]}: {rows.values[second].tolist()}); remove one of the two sources"
+            f" {rows.observed_at[first]}: {values[first].tolist()}; observed at"
+            f" {rows.observed_at[second]}: {values[second].tolist()}); remove one of the two sources"
         )

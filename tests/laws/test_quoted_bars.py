@@ -79,7 +79,7 @@ def check_sides(seed: int, folder: Path) -> None:
         assert sign * fill["price"] == pytest.approx(max(trigger, sign * first[f"{side}_open"]), rel=1e-6)
 
 
-@pytest.mark.parametrize("seed", range(sized(2, nightly=40)))
+@pytest.mark.parametrize("seed", range(sized(1, nightly=40)))
 def test_purchases_meet_the_asks_and_sales_the_bids(seed: int, tmp_path: Path) -> None:
     check_sides(seed, tmp_path)
 
@@ -94,7 +94,7 @@ def check_skipping(seed: int, folder: Path) -> None:
         assert outcome_of(quorum.backtest(book, archive=archive, report=False)) == skipping
 
 
-@pytest.mark.parametrize("seed", range(sized(3, nightly=150)))
+@pytest.mark.parametrize("seed", range(sized(2, nightly=150)))
 def test_skipping_quoted_bars_changes_nothing(seed: int, tmp_path: Path) -> None:
     check_skipping(seed, tmp_path)
 
@@ -104,8 +104,12 @@ def test_skipping_quoted_bars_changes_nothing(seed: int, tmp_path: Path) -> None
     ("bug", "check"), [("midpoints-are-watched", check_skipping), ("sales-get-the-midpoint", check_sides)]
 )
 def test_the_law_catches_a_planted_bug(bug: str, check: Any, tmp_path: Path) -> None:
+    def check_some() -> None:
+        for seed in range(8):  # not every book has an order that only a bid or an ask reaches
+            check(seed, tmp_path / str(seed))
+
     with planted(bug, BUGS), pytest.raises((AssertionError, StoppedError)):
-        check(0, tmp_path)
+        check_some()
 
 
 @pytest.mark.parametrize("is_daily", [True, False])

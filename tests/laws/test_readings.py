@@ -52,7 +52,7 @@ BUGS = {
         "", 0, "importers.files.bar_times", '"close" if is_shown else "open"', '"open" if is_shown else "close"'
     ),
     "quotes-nothing": Bug("", 0, "cli.data.importing", "in shlex.join(words))", 'in " ".join(words))'),
-    "takes-the-earlier-date": Bug("", 0, "importers.files.date_columns", "if not later or ", "if later or "),
+    "takes-the-earlier-date": Bug("", 0, "importers.files.date_columns", "if not later:", "if later:"),
     "takes-the-first-date": Bug("", 0, "importers.files.date_columns", "if is_ex_date or ", "if not is_ex_date or "),
     "advises-a-used-column": Bug("", 0, "importers.files.near_kinds", "if name not in taken]", "if name in taken]"),
 }
@@ -153,6 +153,7 @@ def check_dates_in_any_order(folder, seed):
 
     figures = answered(file("series", "eps"), "series", ("observed_at", "c day"))
     assert [row["observed_at"] for row in figures] == [in_ns(day + timedelta(days=1)) for day in told]
+    assert {row["occurred_at"] for row in figures} == {*map(in_ns, QUARTERS)}
     dividends = answered(file("actions", "dividend"), "actions", ("ts", "c day"))
     assert [row["occurred_at"] for row in dividends] == [*map(in_ns, told)]
 

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import Floats
 from quorum.connectors.external_data import printable
 from quorum.importers.files.batch import ImportBatch
-from quorum.importers.files.column_names import EX_DATES, plain
+from quorum.importers.files.column_names import CLOCK, EX_DATES, plain
 from quorum.importers.files.column_types import is_text
 from quorum.importers.files.dated_periods import close_periods
 from quorum.importers.files.numbers import is_blank
@@ -52,9 +52,11 @@ def with_publication(table: pa.Table, named: dict[str, str], batch: ImportBatch)
     if ends and "ts" not in stated and not _close_periods(days[named["ts"]]):
         named = named | {"ts": ends[0]}
 
-    later = _later_than(named["ts"], days)
-    if not later or "observed_at" in named.keys() | stated.keys() or batch.settings.delay_ms is not None:
+    if "observed_at" in named.keys() | stated.keys() or batch.settings.delay_ms is not None:
         return named
+    later = _later_than(named["ts"], days)
+    if not later:
+        return named if "ts" in stated or CLOCK in named else _with_reported_period(named, days)
     if len(later) == 1 and later[0] not in ends and _report_periods(days[later[0]], days[named["ts"]]):
         return named | {"observed_at": later[0]}
     later = [printable(name) for name in later]
@@ -64,6 +66,13 @@ def with_publication(table: pa.Table, named: dict[str, str], batch: ImportBatch)
         "observed_at=COLUMN, or with nothing after the = if none does",
         (*(f"observed_at={name}" for name in later), "observed_at="),
     )
+
+
+def _with_reported_period(named: dict[str, str], days: dict[str, Floats]) -> dict[str, str]:
+    """Return the columns with `ts` as the day of publication, if it follows the ends of periods in another column."""
+    time = named["ts"]
+    periods = [name for name in days if _close_periods(days[name]) and _report_periods(days[time], days[name])]
+    return named | {"ts": periods[0], "observed_at": time} if periods and time not in periods else named
 
 
 def _other_dates(table: pa.Table, named: dict[str, str]) -> list[str]:

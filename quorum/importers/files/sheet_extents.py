@@ -14,6 +14,8 @@ ALWAYS_READ_CELLS = 5_000_000
 """A larger rectangle is read if it has fewer cells than its XML has bytes, so if about a twentieth is filled."""
 _EXCEL_SHEET = re.compile(r"xl/worksheets/[^/]+\.xml")
 _EXCEL_CELL = re.compile(rb' r="([A-Z]{1,3})(\d{1,9})"[^>]*+(?<!/)>(?!</)')
+_ANY_ADDRESS = re.compile(rb' r="[A-Z]*(\d{1,9})"')
+_BEYOND_Z = re.compile(rb' r="[A-Z][A-Z]')
 _OPEN_DOCUMENT_TAG = re.compile(rb"<table:(?:covered-)?table(-row|-cell|)([ /][^>]*)?>")
 _REPEATS = re.compile(rb'-repeated="(\d{1,9})"')
 
@@ -27,6 +29,8 @@ def refuse_far_cells(workbook: bytes) -> None:
             if name != "content.xml" and not _EXCEL_SHEET.fullmatch(name):
                 continue
             xml = archive.read(name)
+            if name != "content.xml" and _is_surely_small(xml):
+                continue
             for rows, columns in _open_document_extents(xml) if name == "content.xml" else [_excel_extent(xml)]:
                 if rows * columns > max(ALWAYS_READ_CELLS, len(xml)):
                     raise ArchiveError(
@@ -36,6 +40,12 @@ def refuse_far_cells(workbook: bytes) -> None:
                         rows=rows,
                         columns=columns,
                     )
+
+
+def _is_surely_small(xml: bytes) -> bool:
+    """Return whether a sheet ends at column Z and within few rows, which is far faster to find than its extent."""
+    last = _ANY_ADDRESS.match(xml, max(xml.rfind(b' r="'), 0))  # cells are written row by row
+    return last is not None and 26 * int(last[1]) <= max(ALWAYS_READ_CELLS, len(xml)) and not _BEYOND_Z.search(xml)
 
 
 def _excel_extent(xml: bytes) -> tuple[int, int]:

@@ -18,9 +18,11 @@ def purged_split(began_at: npt.ArrayLike, known_at: npt.ArrayLike, starts: npt.A
 
     `starts` are the ascending times at which the periods 1, 2 and so on begin. Period 0 is all that comes before.
     """
-    periods = np.searchsorted(starts, began_at, side="right")
-    periods_of_outcomes = np.searchsorted(starts, known_at, side="right")
-    return np.where(periods_of_outcomes > periods, PURGED, periods)
+    bounds = np.asarray(starts)
+    periods: npt.NDArray[np.int64] = bounds.searchsorted(np.asarray(began_at), side="right")
+    periods_of_outcomes = bounds.searchsorted(np.asarray(known_at), side="right")
+    periods[periods_of_outcomes > periods] = PURGED
+    return periods
 
 
 def start_of_newest(times: Sequence[int], share: float) -> int | None:

@@ -1,7 +1,7 @@
 """The audit of a replay: the same engine runs it again, and its log, figures and report are compared."""
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
 from io import SEEK_END
@@ -222,7 +222,7 @@ class Repeated:
     def _with_journaled_ids(self, inputs: Iterator[Event]) -> Iterator[Event]:
         """Yield inputs. A corporate action keeps its id in the run, though its file may have been imported anew."""
         journaled = self._run.events(JOURNAL, CorporateActionTaken) if self._count(CorporateActionTaken) else ()
-        ids = {replace(action, id="", book="", seq=0): action.id for action in journaled}
+        ids: dict[Event, str] = {replace(action, id="", book="", seq=0): action.id for action in journaled}
         for event in inputs:
             is_action = type(event) is CorporateActionTaken
             yield replace(event, id=ids.get(replace(event, id=""), event.id)) if is_action else event
@@ -435,7 +435,7 @@ class Repeated:
             self._left_out = any(frame.observed_at[-1] >= covered.prices_until for frame in whole.frames())
 
         # An archive may have gained unused data, and copies of rows. The other facts may tell of later times too.
-        explanations = {
+        explanations: dict[str, Callable[[], bool]] = {
             "unused": lambda: bool(source.unused()),
             "duplicates_dropped": lambda: source.dropped > run.duplicates_dropped,
             "unmodeled": lambda: whole.unmodeled != source.unmodeled,

@@ -45,7 +45,7 @@ def mended(body: bytes, separator: str, width: int, *, is_growing: bool = False)
     starts = [0, *accumulate(map(len, body.splitlines(keepends=True)))] if irregular else []
     regular = (line for line in lines if line and dialect.row.fullmatch(line))
     usual = {time for line in islice(regular, SAMPLE_LINES if irregular else 0) for time in dialect.times(line)}
-    stray = {}
+    stray: dict[int, bytes] = {}
     continued = 0
     for index in irregular:
         if not (line := lines[index]):  # it has continued a row

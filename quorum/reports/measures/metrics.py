@@ -7,7 +7,7 @@ without a value is None, never NaN or infinity. Run as a module, this prints the
 import sys
 from collections.abc import Callable, Sequence
 from math import fsum, isfinite, nan, sqrt
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 
@@ -119,12 +119,12 @@ def _deepest(curve: Curve) -> Drawdown:
 
 def _wins(activity: Activity) -> Sequence[float]:
     nets = np.asarray(activity.nets, float)
-    return nets[nets > 0].data
+    return cast("Sequence[float]", nets[nets > 0].data)
 
 
 def _losses(activity: Activity) -> Sequence[float]:
     nets = np.asarray(activity.nets, float)
-    return nets[nets < 0].data
+    return cast("Sequence[float]", nets[nets < 0].data)
 
 
 def _longest_losing_streak(activity: Activity) -> int:

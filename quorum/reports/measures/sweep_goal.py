@@ -104,7 +104,8 @@ class Constraint(NamedTuple):
         if not (isinstance(given, str) and (parts := _COMPARISON.fullmatch(given))):
             problem = f"constraint {given!r} is not one comparison"
             raise BookError(f"{problem}; write 'fast < slow' or 'max_drawdown_pct <= 10'", code="bad_constraint")
-        return cls(" ".join(parts.groups()), partial(_compare, *parts.groups()))
+        left, sign, right = parts.groups()
+        return cls(f"{left} {sign} {right}", partial(_compare, left, sign, right))
 
 
 def _compare(left: str, sign: str, right: str, row: Row) -> bool:

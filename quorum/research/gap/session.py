@@ -92,7 +92,8 @@ class SessionData(NamedTuple):
         rows = rows[places[frame.instrument[rows]] >= 0]
         kind, instrument, number, occurred_at, observed_at = (column[rows] for column in frame.columns[:-1])
         ids = tuple(frame.ids[row] for row in rows.tolist()) if frame.ids else ()
-        depth, spreads = (None if optional is None else optional[rows] for optional in (frame.depth, frame.spreads))
+        depth = None if frame.depth is None else frame.depth[rows]
+        spreads = None if frame.spreads is None else frame.spreads[rows]
         rest = frame.values[rows], ids, None, depth, spreads
         chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, *rest)
         return SessionData(chosen, self.ranks[rows])

@@ -108,7 +108,8 @@ class ScreenedBars:
     def first_range_rows(self) -> Ints:
         """For each instrument, the first row whose high is above its low; the number of rows if it has only closes."""
         has_range = self.high > self.low
-        return np.where(has_range.any(axis=0), has_range.argmax(axis=0), len(self))
+        rows: Ints = np.where(has_range.any(axis=0), has_range.argmax(axis=0), len(self))
+        return rows
 
     def local_starts(self, zone: str) -> Ints:
         """Return when each row's period starts, in ns, on the clock of a time zone. Daily bars have only dates."""

@@ -165,7 +165,7 @@ def test_a_series_warms_up_a_replay_and_a_live_book_and_is_audited(tmp_path: Pat
 @pytest.mark.parametrize(
     ("parameters", "refusal"),
     [
-        ('x=series("y", default=0)', "no series 'y' for these instruments and this time, only x"),
+        ('x=series("y", default=0)', "no series 'y' for these instruments, only x"),
         ('x=sma(2, of=series("x"))', f"no series 'x' for {B}"),
         ('x=series("x").of("A")', ""),
         ('x=across(series("x"))', ""),

@@ -217,6 +217,9 @@ def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings)
             if not sys.stdin.isatty():
                 raise
             tell(str(missing))
+            if missing.field == "delay_ms":
+                settings = replace(settings, delay_ms=typer.prompt(missing.option, type=int, err=True))
+                continue
             answer = typer.prompt(missing.option, err=True).strip()
             if missing.field == "mapping":
                 settings = replace(settings, mapping=settings.mapping | _mapping([answer]))

@@ -8,6 +8,7 @@ import numpy as np
 
 from quorum.archive.column_checks import Ints
 from quorum.importers.files.batch import ImportBatch
+from quorum.importers.files.settings import MissingOptionError
 from quorum.importers.files.written_times import WrittenTimes
 from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
@@ -21,6 +22,8 @@ from quorum.strategies.columns.periods import (
     start_months,
 )
 
+SHORTEST_MONTH_NS = 28 * NS_PER_DAY
+MID_MONTH_NS = 15 * NS_PER_DAY
 SHORTEST_QUARTER_NS = 84 * NS_PER_DAY
 """Some retailers count three quarters of 12 weeks, and one of 16."""
 LONGEST_QUARTER_NS = 119 * NS_PER_DAY
@@ -33,7 +36,7 @@ def may_start_weeks(dates: Ints) -> bool:
     """Return whether sorted dates are all Saturdays or Sundays, with which a week may start or end."""
     weekdays = weekday_of(dates // NS_PER_DAY)
     is_weekend = not (dates % NS_PER_DAY).any() and weekdays[0] > FRIDAY and (weekdays == weekdays[0]).all()
-    return bool(is_weekend and len(dates) > 1 and np.median(np.diff(dates)) < 28 * NS_PER_DAY)
+    return bool(is_weekend and len(dates) > 1 and np.median(np.diff(dates)) < SHORTEST_MONTH_NS)
 
 
 def period_lengths(dates: Ints) -> Ints | None:
@@ -72,7 +75,10 @@ def publication_lag_ns(period_ns: int) -> int:
 
 
 def propose_periods(written: WrittenTimes, owners: Ints, batch: ImportBatch) -> None:
-    """Propose whether the dates of a series start or end periods, and the delay until each value is published."""
+    """Propose whether the dates of a series start or end periods, and the delay until each value is published.
+
+    Raises MissingOptionError for figures that are named by their month: no deadline says when those are out.
+    """
     dates = _dates_in(written)
     if len(dates):
         batch.used.add("time_is")
@@ -99,6 +105,11 @@ def propose_periods(written: WrittenTimes, owners: Ints, batch: ImportBatch) -> 
             f"no column known_at says when the figures were published, so each counts as known {lag_ns // NS_PER_DAY}"
             " days after its period (--delay-ms)"
         )
+    elif period_ns >= SHORTEST_MONTH_NS and (rest_ns or not len(dates)):
+        mid_month_ms = (rest_ns + MID_MONTH_NS) // NS_PER_MS
+        problem = "each row stands for a month, and no column known_at says when it was published"
+        examples = f"0 if it is known when its month ends, or {mid_month_ms} for the middle of the next"
+        raise MissingOptionError(problem, "delay_ms", examples)
     elif period_ns > NS_PER_DAY:
         batch.note("each row counts as known when its period ends; if it is published later, add a column known_at")
 

@@ -119,10 +119,12 @@ def wrong_mapping(column: str, problem: str, mapped_to: str = "") -> ArchiveErro
 
 
 def check_options(settings: ImportSettings) -> None:
-    """Raise ArchiveError if the time zone is unknown, or the decimal mark or the format of times cannot be used."""
+    """Raise ArchiveError for an unknown time zone, or a decimal mark, delay or format of times that cannot be used."""
     split_zone(settings.tz or "UTC")
     if settings.decimal not in ("", ".", ","):  # an answer at the terminal may be anything
         raise ArchiveError("--decimal: write a point or a comma")
+    if (settings.delay_ms or 0) < 0:
+        raise ArchiveError("--delay-ms: write 0 or more")
     if "%Z" in settings.time_format:
         raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
     if "%f" in settings.time_format:

@@ -346,7 +346,7 @@ MISTAKES = {
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_weights_that_are_leveraged_by_mistake_are_refused(mistake: str) -> None:
     def strategy(closes: Any, months: Any = 1) -> Any:
-        return MISTAKES[mistake][: closes.index[-1]] * 1.0
+        return MISTAKES[mistake][: closes.index[-1] + pd.Timedelta(days=2)] * 1.0  # Friday ends the week
 
     refusal = r'(0\.6|`signal=`), or run it as it is with `allow=\["leverage"\]`'
     for given in ({"weights": MISTAKES[mistake]}, {"rule": strategy}):

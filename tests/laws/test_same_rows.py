@@ -1,9 +1,6 @@
 """Law: the same rows give the same events and orders as a frame, an imported file, a lake, a followed file or a post.
 
-These differences are intended:
-- A live book knows a text when it arrives, and an import has to go by the text's time.
-- A lake has the rows, but not what an import finds out about their instruments, such as a stock's whole shares.
-- A webhook reduces all HTML to its words. An import does so only for news with common tags, and leaves entities.
+The intended differences are in docs/concepts.md#where-the-ways-differ.
 """
 
 import csv

@@ -5,7 +5,7 @@ this for every agent.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain, compress, repeat
 from operator import attrgetter
 from typing import Literal, NamedTuple, cast, override
@@ -111,6 +111,11 @@ class ArchivedSeries(dict[str, Published]):
         """`read_all` returns the series of any time. It is called only if a replay lacks one that its book reads."""
         super().__init__(within_span)
         self.read_all = read_all
+
+    @override
+    def __reduce__(self) -> tuple[type[ArchivedSeries], tuple[object, ...]]:
+        """Give another process the values, since it has no open archive."""
+        return ArchivedSeries, (dict(self), partial(dict, self.read_all()))
 
 
 class Frame:

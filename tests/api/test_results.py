@@ -104,7 +104,7 @@ def test_a_row_is_not_opened_on_other_data_or_with_a_strangers_code(toy: Desk, t
     shutil.rmtree("archives/toy")
     Path("TOY.csv").write_bytes(daily_csv(2))
     succeed("import TOY.csv --into archives/toy")
-    assert "run the sweep again" in toy.ended(toy.client.post(url)).error
+    assert toy.ended(toy.client.post(url)).facts == {"changed": [["bars", "TOY@file"]]}
     assert [each.name for each in Path("runs").iterdir()] == ["toy-sweep"]
 
 

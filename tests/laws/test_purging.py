@@ -11,7 +11,7 @@ from quorum.research.learning.data.splitting import split_examples
 from quorum.research.splits import walk_forward
 from tests.support.system.bugs import Bug, planted
 
-BUGS = {"keeps-a-tie": Bug("", 0, "reports.purging", 'known_at, side="right"', 'known_at, side="left"')}
+BUGS = {"keeps-a-tie": Bug("", 0, "reports.purging", 'known_at), side="right"', 'known_at), side="left"')}
 
 
 def expected_period(began_at, known_at, starts):

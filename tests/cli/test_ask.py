@@ -286,7 +286,7 @@ def test_the_result_goes_to_the_channels_that_take_summaries(user: Mornings, mon
         ("--model finance", "name the stocks"),
         ("NVDA --model anthropic:claude-haiku-4-5", "ANTHROPIC_API_KEY"),
         ("NVDA --model openai:unlisted@http://127.0.0.1:1/v1", "=0.5/2"),
-        ("NVDA --model finance --folder .", "--folder"),
+        ("NVDA --model finance --folder .", "choose another folder"),
         ("NVDA --model finance --hold NVDA=1,200", "NVDA=120@95.5"),
         ("NVDA --model finance --cash 25k", "plain number"),
     ],

@@ -77,7 +77,6 @@ def test_backtest_is_replay() -> None:
     ("arguments", "option"),
     [
         (("replay", BOOK, "--without", "vader"), "--without"),
-        (("sweep", BOOK, "--vary", "cash=1,2", "--estimate"), "--estimate"),
         (("sweep", SESSION.parents[2] / "examples/matrix.yaml", "--from", "2024-01-01"), "--from"),
         (("models", "train", "lora", "--data", "d", "--from", "v", "--rank", "4"), "--rank"),
     ],

@@ -286,7 +286,7 @@ def test_repeating_the_run_of_a_function_keeps_the_users_files() -> None:
         ({"vary": {}}, "vary must be a dict"),
         ({"vary": {"cash": "1:5:1"}}, "cash needs a list"),
         ({"vary": {"cash": []}}, "cash needs a list"),
-        ({"vary": {"archive": ["a", "b"]}}, "cannot vary the archive"),
+        ({"vary": {"archive": ["a", "b"]}}, "archive cannot be varied"),
         ({"vary": {"analysts.prompt": ["numbers", "mine.md"]}}, "mine.md: no such prompt"),
         ({"vary": {"cash": [5]}, "workers": 0}, "workers cannot be 0"),
     ],

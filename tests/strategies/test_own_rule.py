@@ -84,7 +84,7 @@ def test_an_entry_that_is_confirmed_beyond_its_stop_is_rejected() -> None:
 
 
 @pytest.mark.parametrize(
-    ("first", "low", "prices"), [(100, 90, [99, 93.5]), (95, 90, [95, 95]), (100, 98, [99]), (100, 99.5, [])]
+    ("first", "low", "prices"), [(100, 90, [99, 93.5]), (95, 90, [99, 95]), (100, 98, [99]), (100, 99.5, [])]
 )
 def test_the_bar_that_fills_a_limit_can_hit_its_stop_but_not_its_target(first: int, low: float, prices: Any) -> None:
     assert bracket_fills(bar(2, 100), bar(3, 100, 104, low, open=first), bar(4, 100)) == prices

@@ -13,9 +13,8 @@ class Signal(NamedTuple):
 
 @rule
 def bracket(bar, last, signal=Signal(), held=position, cross=crosses(sma(5), sma(15)), bid=0.995, width=0.02):
-    if held.side:
-        close = signal.close or held.entry / bid  # a vote may have opened the position
-        return Want(LONG, stop=close * (bid - width), take_profit=close * (bid + width))
-    close, days = signal if last else Signal(bar.close, 0.0)
+    if held.side and signal.close:  # without a signal, a vote has opened the position
+        return Want(LONG, stop=signal.close * (bid - width), take_profit=signal.close * (bid + width))
+    close, days = signal if last and signal.close else Signal(bar.close, 0.0)
     days += bar.days_to_next_session
     return Want(LONG, limit=close * bid) if (last or cross > 0) and days <= 3 else FLAT, Signal(close, days)

@@ -149,7 +149,7 @@ def test_lake_ddl_uses_the_location_of_the_lake() -> None:
     [
         (("book.yaml",), "unexpected argument book.yaml"),
         (("--lake", "somewhere"), "--lake does not apply"),
-        (("--topics", "ticks"), "--topics does not apply"),
+        (("--topics", "ticks"), "--topic does not apply"),
     ],
 )
 @pytest.mark.parametrize("role", ["bars", "sentiment"])

@@ -18,6 +18,7 @@ from quorum.cli.commands import ALIASES, all_commands
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.feeds.settings import load_feeds
 from quorum.files.strict_yaml import parse_yaml
+from quorum.reports.measures.sweep_goal import Goal
 from quorum.research.experiments.matrix_file import Matrix
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import IdleSettingError, QuorumError
@@ -97,7 +98,8 @@ def _validate(settings: object, folder: Path) -> None:
     elif "channels" in settings:
         load_routes(path)
     elif settings.keys() & set(Matrix.__struct_fields__) - set(Book.__struct_fields__) - {"archive"}:
-        msgspec.convert({"books": ["btc.yaml"]} | settings, Matrix)
+        matrix = msgspec.convert({"books": ["btc.yaml"]} | settings, Matrix)
+        Goal.of(matrix.rank_by, matrix.constraint)
     else:
         with suppress(IdleSettingError):  # the rest of the reader's book may make the setting act
             parse_settings(_whole_book(with_instruments(settings, path)), path, lambda _: library()["macd_cross"])

@@ -190,10 +190,12 @@ def test_rejects_bytes_too_long_for_a_record(path: str) -> None:
 @pytest.mark.parametrize("path", fields_of(tuple))
 def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> None:
     name, field = path.split(".")
-    item = getattr(part_of(RECORDS[name]), field)[-1 if field == "depth" else 0]  # only empty levels may repeat
+    items = getattr(part_of(RECORDS[name]), field) or (0.5,)  # the first golden bar has no spreads
+    item = items[-1 if field == "depth" else 0]  # only empty levels may repeat
     if isinstance(item, Target):  # the most must fit into one record
         item = Target(instrument=item.instrument, legs=())
     limits = {
+        "BarClosed.spreads": 4,
         "QuoteTicked.depth": 396,
         "HistoryGiven.bars": 5_000,
         "HistoryGiven.calls": 1_000,

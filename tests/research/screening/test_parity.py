@@ -11,6 +11,10 @@ from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.research.screening.debts import FEE_AT_LIMIT
 from tests.support.research.screened_books import BOOKS_PER_MARKET, random_books
 
+# The engine waits for some seconds before it repeats a canceled entry. After a split, a report's trigger may be a tick
+# away from the stop that was restated.
+ROUGHER = "average_holding_s", "time_in_market_pct", "gross_exposure_pct", "stop_cost"
+
 
 def compared(seed: int, folder: Path, *, with_atrs: bool = False) -> Counter[str]:
     """Compare a market's books, and count them by why they were handed over; "" if they were not."""
@@ -31,8 +35,7 @@ def compared(seed: int, folder: Path, *, with_atrs: bool = False) -> Counter[str
         assert (screened.traded_to_the_end, screened.ends_open) == (proved.traded_to_the_end, proved.ends_open)
         assert screened.fees == pytest.approx(proved.fees, rel=1e-5, abs=1e-6)
         for name in (metric.name for metric in ACTIVITY_METRICS):
-            # The engine waits for some seconds before it repeats a canceled entry.
-            share = 5e-3 if name in ("average_holding_s", "time_in_market_pct", "gross_exposure_pct") else 5e-4
+            share = 5e-3 if name in ROUGHER else 5e-4
             expected = proved.metrics[name]
             near = None if expected is None else pytest.approx(expected, rel=share, abs=1e-3)
             assert screened.metrics[name] == near, (seed, name)

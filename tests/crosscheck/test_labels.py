@@ -519,3 +519,16 @@ def test_no_causal_signal_on_the_index_of_the_bars_is_refused() -> None:
         bars = walk(index, seed)
         for _ in range(25):
             assert published(bars, causal(bars.close, random))
+
+
+def test_a_function_and_its_table_trade_a_month_that_ends_on_a_weekend_on_the_same_day() -> None:
+    days = pd.bdate_range("2023-01-02", "2023-12-15")  # with holidays, so that no calendar fits
+    closes = pd.DataFrame({name: walk(days, seed).close for seed, name in enumerate(["AA", "BB", "CC"])})
+
+    def best_of_month(closes: Any) -> Any:
+        return (closes.resample("ME").last().pct_change().rank(axis=1, ascending=False) == 1) * 1.0
+
+    by_function = api.backtest(bars=closes, rule=best_of_month).fills.to_pandas()
+    by_table = api.backtest(bars=closes, weights=best_of_month(closes)).fills.to_pandas()
+    assert by_function.timestamp.tolist() == by_table.timestamp.tolist()
+    assert "2023-10-03" in set(by_function.timestamp.dt.strftime("%Y-%m-%d"))  # the end of Monday's bar

@@ -171,8 +171,12 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
     health.follow_offsets("desk", processed.copy)
     probe = LagProbe(kafka, health, lambda: running)
 
+    def is_measured() -> bool:
+        probe.measure()  # it gives Kafka only two seconds
+        return all(probe.lags.values())
+
     def measured_reason() -> str:
-        probe.measure()
+        wait_for(is_measured)
         return health.state()[1].get("lag", "")
 
     with sequencing(kafka):

@@ -42,7 +42,7 @@ def test_series_that_pandas_writes_keep_their_values(tmp_path: Path, step: str, 
     frame = {"index": frame, "column": frame.reset_index(names="date"), "transposed": frame.T}[layout]
     frame.to_csv(path := tmp_path / "figures.csv", float_format=decimals)
 
-    imported(path, ImportSettings(kind="series"))
+    imported(path, ImportSettings(kind="series", delay_ms=0 if step == "M" else None))
     found: dict[str, list[float]] = {}
     for row in sorted(rows(tmp_path / "archive", "series"), key=lambda row: row["occurred_at"]):
         found.setdefault(row["name"], []).append(row["reading"])

@@ -29,8 +29,8 @@ def closes(path: Path, text: str, **options: Any) -> list[float]:
     return [bar["close"] for bar in rows(path.parent / "archive", "bars")]
 
 
-def series(folder: Path, text: str) -> dict[str, list[float]]:
-    imported(text_file(folder / "figures.csv", text), SERIES)
+def series(folder: Path, text: str, settings: ImportSettings = SERIES) -> dict[str, list[float]]:
+    imported(text_file(folder / "figures.csv", text), settings)
     found: dict[str, list[float]] = {}
     for row in sorted(rows(folder / "archive", "series"), key=lambda row: row["occurred_at"]):
         found.setdefault(row["name"], []).append(row["reading"])
@@ -125,7 +125,8 @@ def test_a_row_of_totals_is_no_loss(tmp_path: Path, total: str) -> None:
 
 
 def test_a_long_history_begins_with_the_archive(tmp_path: Path) -> None:
-    assert series(tmp_path, ",size\n192607,1.5\n199007,2.5\n") == {"size": [2.5]}
+    monthly = ImportSettings(kind="series", delay_ms=0)
+    assert series(tmp_path, ",size\n192607,1.5\n199007,2.5\n", monthly) == {"size": [2.5]}
 
 
 def test_two_columns_may_be_separated_by_a_space(tmp_path: Path) -> None:

@@ -207,5 +207,6 @@ def test_tz_may_repeat_the_name_in_the_cells(tmp_path: Path) -> None:
     ],
 )
 def test_a_period_of_a_series_is_known_no_earlier_than_its_end(tmp_path: Path, label: str, end: str) -> None:
-    (observed_at,) = batch_of(tmp_path, "series", [label]).table["observed_at"].to_pylist()
+    stated = {"delay_ms": 0} if end == "2024-03-01" else {}  # a month's delay is asked for
+    (observed_at,) = batch_of(tmp_path, "series", [label], **stated).table["observed_at"].to_pylist()
     assert observed_at == datetime.fromisoformat(f"{end}T00:00Z").timestamp() * NS_PER_S

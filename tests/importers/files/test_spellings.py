@@ -67,7 +67,7 @@ VALUE = {"bars": "close", "ticks": "price", "series": "reading", "funding": "rat
 
 
 def batch_of(folder: Path, kind: Any, times: Sequence[str], values: Sequence[str] = (), **form: str) -> ImportBatch:
-    """Read a coin's file. `form` may have a `title`, a `header` of the times, a `zone` for each row, and `tz`."""
+    """Read a coin's file. `form` may have a `title`, a `header` of the times, a `zone` for each row, and options."""
     text = io.StringIO()
     writer = csv.writer(text)
     zone = [form["zone"]] if "zone" in form else []
@@ -75,7 +75,8 @@ def batch_of(folder: Path, kind: Any, times: Sequence[str], values: Sequence[str
     for time, value in zip(times, values or ["5"] * len(times), strict=True):
         writer.writerow([time, *["Acme wins a large order" if kind == "news" else value] * len(COLUMNS[kind]), *zone])
     path = text_file(folder / "BTCUSD.csv", form.get("title", "") + "\n" + text.getvalue())
-    (batch,) = read_batches(path, folder, ImportSettings(kind=kind, tz=form.get("tz", "")))
+    settings = ImportSettings(kind=kind, tz=form.get("tz", ""), delay_ms=form.get("delay_ms"))
+    (batch,) = read_batches(path, folder, settings)
     return batch
 
 

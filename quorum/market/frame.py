@@ -114,7 +114,7 @@ class ArchivedSeries(dict[str, Published]):
 
     @override
     def __reduce__(self) -> tuple[type[ArchivedSeries], tuple[object, ...]]:
-        """Give another process the values, since it has no open archive."""
+        """Pickle the values themselves, since another process has no open archive."""
         return ArchivedSeries, (dict(self), partial(dict, self.read_all()))
 
 

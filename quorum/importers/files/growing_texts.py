@@ -54,7 +54,8 @@ class GrowingTexts:
                 for half in batched(rows.items(), ceil(len(rows) / 2), strict=False):
                     yield from self.texts_of(dict(half))
                 return
-            texts_by_line, fault = {}, error
+            texts_by_line = {}
+            fault = error
 
         # An import passes over a last line that looks like a remark. Here every line is the last once, so refuse it.
         unread = {line: row for line, row in rows.items() if line not in texts_by_line and row.strip(_EMPTY_CELLS)}

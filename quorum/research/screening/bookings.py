@@ -80,7 +80,8 @@ class ScreenedBookings:
         ids = np.array([instrument.id for instrument in self._book.instruments])
         by_closing = np.lexsort((ids[instruments[closes]], shown_at[closes]))
 
-        start, end = equity.times[[0, -1]].tolist()
+        start = equity.times.item(0)
+        end = equity.times.item(-1)
         ends_at = np.full(len(opens), end)
         ends_at[closed] = shown_at[closes]
         slippage = float(((booked.price - booked.market_price) * booked.bought).sum())
